@@ -1,4 +1,4 @@
-"""A process that writes to a disk when it is asked to, and tells how long it took."""
+"""A process that writes to a disk on request and reports how long the write took."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ for line in sys.stdin:
 
 
 class Writer:
-    """A process in a control group of its own that writes 4 MiB past the cache when it is asked to."""
+    """A process in the given cgroup that writes 4 MiB on request, bypassing the page cache."""
 
     def __init__(self, group: Path, file: Path) -> None:
         self.process = subprocess.Popen(
@@ -34,7 +34,7 @@ class Writer:
         assert self.process.stdout.readline() == "up\n"
 
     def seconds(self) -> float:
-        """How long it takes."""
+        """Write once and return the duration in seconds."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         self.process.stdin.write("\n")

@@ -1,4 +1,4 @@
-"""One fault of the catalogue on this machine: driven as the executor does it, reverted as main or the reaper does."""
+"""Inject one fault into this machine as the executor does, and revert it as the main process or the reaper does."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KEY = "task/1/0/here/1#0"
 
 
 class OneFault:
-    """One use of one fault on all its targets."""
+    """A driver for one fault on all of its targets."""
 
     def __init__(
         self,
@@ -44,15 +44,15 @@ class OneFault:
         self.plan: list[dict[str, Any]] = []
 
     def resolve(self) -> tuple[str, ...]:
-        """Its targets."""
+        """Return the fault's targets."""
         return self.fault.resolve(self.parameters, self.node)
 
     def foretell(self) -> tuple[str, ...]:
-        """What it would do, in words."""
+        """Return a description of what the fault would do to each target."""
         return tuple(self.fault.foretell(self.parameters, target) for target in self.resolve())
 
     async def inject(self, lease: float = 60.0, seed: int = 7) -> None:
-        """Resolve, write the undo plan, put it on."""
+        """Resolve the targets, build the undo plan, and inject the fault."""
         self.targets = self.resolve()
         self.plan = [
             {**step, "use": number}
@@ -62,45 +62,46 @@ class OneFault:
         await self.again(lease, seed)
 
     async def again(self, lease: float = 60.0, seed: int = 7) -> None:
-        """Put it on under the plan that there is, as a pulse or a repetition does."""
+        """Inject the fault under the existing undo plan, as a pulse or a repetition does."""
         for target in self.targets:
             await self.fault.inject(KEY, target, self.parameters, seed, boot() + lease)
 
     async def revert(self) -> dict[str, int]:
-        """Take it back as main does; the sum of what it did."""
+        """Revert the fault as the main process does, and return its summed effects."""
         return total([await self._revert(target) for target in self.targets])
 
     async def _revert(self, target: str) -> dict[str, int]:
-        """Again and again, as the agent does."""
-        end = boot() + _PATIENCE
+        """Revert the fault on one target, retrying as the agent does."""
+        deadline = boot() + _PATIENCE
         while True:
             try:
                 return await self.fault.revert(KEY, target)
             except RevertFailed:
-                if boot() > end:
+                if boot() > deadline:
                     raise
 
     async def effects(self) -> dict[str, int]:
-        """What it has done so far."""
+        """Return the fault's summed effects so far."""
         return total([await self.fault.effects(KEY, target) for target in self.targets])
 
     def reap(self) -> dict[str, int]:
-        """Take it back as the reaper does, by the plan alone; what it did."""
-        with UndoPass() as one_pass:
-            effects, problem = one_pass.undo(UndoRecord("run", 0, self.fault.kind, tuple(self.plan)))
+        """Revert the fault as the reaper does, from the undo plan alone, and return its effects."""
+        with UndoPass() as undo_pass:
+            effects, problem = undo_pass.undo(UndoRecord("run", 0, self.fault.kind, tuple(self.plan)))
         assert not problem
         return effects[0] if effects else {}
 
     async def seen(self) -> list[str]:
-        """The targets on which it is on, as read back from the machine."""
+        """Return the targets on which the fault is active, as read back from the machine."""
         return sorted(target for key, target in await self.fault.observe() or [] if key == KEY)
 
 
 def total(effects: list[dict[str, int]]) -> dict[str, int]:
-    """The sum of several effects."""
-    return {name: sum(effect.get(name, 0) for effect in effects) for name in {n for e in effects for n in e}}
+    """Add up the effect counters by name."""
+    names = {name for effect in effects for name in effect}
+    return {name: sum(effect.get(name, 0) for effect in effects) for name in names}
 
 
 def boot() -> float:
-    """The clock of leases."""
+    """Return the time of `CLOCK_BOOTTIME`, the clock that leases use."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)

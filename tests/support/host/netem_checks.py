@@ -1,4 +1,7 @@
-"""What needs netem in the kernel, seen from outside: delay, jitter, duplicates, reordering, damage, composition."""
+"""Black-box checks of the faults that need netem in the kernel.
+
+They cover delay, jitter, duplication, reordering, corruption, and the combination of two faults.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ RATE_KB = 400
 
 
 class Checks:
-    """Each takes its fault back and leaves traffic control as it was."""
+    """The checks listed in `NAMES`. Each reverts its faults and leaves traffic control unchanged."""
 
     NAMES: Final = ("delay", "jitter", "duplicates", "reordering", "damage", "composition", "reaper")
 
@@ -24,65 +27,66 @@ class Checks:
         self.folder = folder
 
     def fault(self, name: str, **parameters: Any) -> OneFault:
-        """A fault on the wire, here."""
-        place = {"namespace": {"name": self.hosts.here}, "interface": "wire"}
-        return OneFault(name, {**place, **parameters}, self.folder)
+        """Return a fault on the link's interface in the client's namespace."""
+        location = {"namespace": {"name": self.hosts.here}, "interface": "wire"}
+        return OneFault(name, {**location, **parameters}, self.folder)
 
     async def trips(self, host: str, count: int = 20) -> list[float]:
-        """Round trips over TCP, in milliseconds."""
-        found = await asyncio.to_thread(self.hosts.measure, "round_trips", host=host, port=PORT, count=count)
-        return [seconds * 1000 for seconds in found]
+        """Return the durations of TCP round trips, in milliseconds."""
+        durations = await asyncio.to_thread(self.hosts.measure, "round_trips", host=host, port=PORT, count=count)
+        return [seconds * 1000 for seconds in durations]
 
     async def delay(self) -> None:
-        """What is meant comes later by what was said, what is not does not; and all is counted."""
+        """Check that only traffic to the selected host is delayed, and that the delayed packets are counted."""
         before = self.hosts.look()
         fault = self.fault("network_delay", hosts=FOUR, delayMs=80)
         await fault.inject()
-        late, others = statistics.median(await self.trips(FOUR)), statistics.median(await self.trips(SIX))
-        assert 80 <= late < 100, late
-        assert others < 20, others
+        selected_ms = statistics.median(await self.trips(FOUR))
+        unselected_ms = statistics.median(await self.trips(SIX))
+        assert 80 <= selected_ms < 100, selected_ms
+        assert unselected_ms < 20, unselected_ms
         effect = await fault.revert()
         assert effect["touched"] >= 20, effect
         assert statistics.median(await self.trips(FOUR)) < 20
         assert self.hosts.look() == before
 
     async def jitter(self) -> None:
-        """Delays differ, within what was said."""
+        """Check that delays vary within the configured range."""
         fault = self.fault("network_delay", hosts=FOUR, delayMs=60, jitterMs=30)
         await fault.inject()
-        found = await self.trips(FOUR, 60)
+        round_trips_ms = await self.trips(FOUR, 60)
         await fault.revert()
-        assert min(found) >= 29, min(found)
-        assert max(found) - min(found) > 25, found
-        assert sorted(found)[45] < 130, found
+        assert min(round_trips_ms) >= 29, min(round_trips_ms)
+        assert max(round_trips_ms) - min(round_trips_ms) > 25, round_trips_ms
+        assert sorted(round_trips_ms)[45] < 130, round_trips_ms
 
     async def duplicates(self) -> None:
-        """More comes back than was sent."""
+        """Check that more datagrams return than were sent."""
         fault = self.fault("network_delay", hosts=FOUR, delayMs=0, duplicatePercent=50)
         await fault.inject()
-        found = await asyncio.to_thread(self.hosts.measure, "copies", host=FOUR, port=PORT, count=300)
+        counts = await asyncio.to_thread(self.hosts.measure, "copies", host=FOUR, port=PORT, count=300)
         await fault.revert()
-        assert 380 < found["back"] < 520, found
+        assert 380 < counts["back"] < 520, counts
 
     async def reordering(self) -> None:
-        """Some come before those that were sent earlier."""
+        """Check that some datagrams overtake earlier ones."""
         fault = self.fault("network_delay", hosts=FOUR, delayMs=30, reorderPercent=25)
         await fault.inject()
-        found = await asyncio.to_thread(self.hosts.measure, "copies", host=FOUR, port=PORT, count=300)
+        counts = await asyncio.to_thread(self.hosts.measure, "copies", host=FOUR, port=PORT, count=300)
         await fault.revert()
-        assert found["back"] == 300, found
-        assert found["overtaken"] > 20, found
+        assert counts["back"] == 300, counts
+        assert counts["overtaken"] > 20, counts
 
     async def damage(self) -> None:
-        """A damaged datagram fails its checksum and is lost."""
+        """Check that corrupted datagrams fail their checksum and are lost."""
         fault = self.fault("network_delay", hosts=FOUR, delayMs=0, corruptPercent=40)
         await fault.inject()
-        found = await asyncio.to_thread(self.hosts.measure, "copies", host=FOUR, port=PORT, count=300)
+        counts = await asyncio.to_thread(self.hosts.measure, "copies", host=FOUR, port=PORT, count=300)
         await fault.revert()
-        assert 120 < found["back"] < 240, found
+        assert 120 < counts["back"] < 240, counts
 
     async def composition(self) -> None:
-        """A delay and a limit on one interface: both, then either alone, in both orders of coming and going."""
+        """Check a delay and a bandwidth limit on one interface, injected and reverted in both orders."""
         before = self.hosts.look()
         for names in (("network_delay", "network_bandwidth"), ("network_bandwidth", "network_delay")):
             faults = {
@@ -100,7 +104,7 @@ class Checks:
             assert self.hosts.look() == before, names
 
     async def reaper(self) -> None:
-        """The undo plan alone takes it back."""
+        """Check that the undo plan alone is enough to revert the fault."""
         before = self.hosts.look()
         fault = self.fault("network_delay", hosts=FOUR, delayMs=50)
         await fault.inject()
@@ -111,7 +115,8 @@ class Checks:
         await fault.revert()
 
     async def _see(self, *, late: bool, slow: bool) -> None:
-        trip = statistics.median(await self.trips(FOUR, 5))
-        rate = await asyncio.to_thread(self.hosts.measure, "push", host=FOUR, port=PORT, seconds=1.5)
-        assert (trip > 45) is late, f"{trip} ms, expected late: {late}"
-        assert (rate < RATE_KB * 1150) is slow, f"{rate} bytes/s, expected slow: {slow}"
+        """Assert whether round trips are delayed (`late`) and whether bandwidth is limited (`slow`)."""
+        round_trip_ms = statistics.median(await self.trips(FOUR, 5))
+        bytes_per_second = await asyncio.to_thread(self.hosts.measure, "push", host=FOUR, port=PORT, seconds=1.5)
+        assert (round_trip_ms > 45) is late, f"{round_trip_ms} ms, expected late: {late}"
+        assert (bytes_per_second < RATE_KB * 1150) is slow, f"{bytes_per_second} bytes/s, expected slow: {slow}"

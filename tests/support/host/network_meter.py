@@ -1,7 +1,10 @@
-"""What a stranger sees of a network, run within a namespace: reads `[command, arguments]`, and answers, in JSON lines.
+"""A program that measures a network from inside a namespace, independently of raftchaos.
 
-`serve` echoes TCP and UDP on a port, sends as fast as it can on the next one, swallows on the one after, and answers
-every DNS question with 192.0.2.53 on port 53 of its address. The others are a client with a clock of its own.
+It reads `[command, arguments]` as JSON lines from standard input, and writes each result as a JSON line. A command is
+the name of a function in `COMMANDS`.
+
+`serve` echoes TCP and UDP on a port, sends as fast as possible on the next port, and discards its input on the port
+after that. On port 53 it answers every DNS query with 192.0.2.53. All other commands are clients.
 """
 
 from __future__ import annotations
@@ -17,11 +20,11 @@ import time
 from typing import Any
 
 _SO_RCVBUFFORCE = 33
-"""Of asm-generic/socket.h; Python has no name for it."""
+"""The constant from asm-generic/socket.h, which Python does not define."""
 
 
 def family_of(host: str) -> socket.AddressFamily:
-    """By its address."""
+    """Return the address family of an IP address."""
     return socket.AF_INET6 if ":" in host else socket.AF_INET
 
 
@@ -29,22 +32,22 @@ def family_of(host: str) -> socket.AddressFamily:
 
 
 def serve(hosts: list[str], port: int) -> None:
-    """Never returns; says "ready" once it listens."""
+    """Serve forever, and print "ready" once all ports are listening."""
     for host in hosts:
-        for number, handle in ((port, _echo), (port + 1, _send), (port + 2, _swallow)):
-            listener = socket.create_server((host, number), family=family_of(host), backlog=64)
-            _thread(_accept, listener, handle)
-        for number, answer in ((port, lambda data: data), (53, dns_answer)):
+        for listen_port, handler in ((port, _echo), (port + 1, _send), (port + 2, _swallow)):
+            listener = socket.create_server((host, listen_port), family=family_of(host), backlog=64)
+            _thread(_accept, listener, handler)
+        for listen_port, respond in ((port, lambda data: data), (53, dns_answer)):
             sock = socket.socket(family_of(host), socket.SOCK_DGRAM)
-            sock.bind((host, number))
-            _thread(_datagrams, sock, answer)
+            sock.bind((host, listen_port))
+            _thread(_datagrams, sock, respond)
         _thread(_accept, socket.create_server((host, 53), family=family_of(host)), _dns_stream)
     print("ready", flush=True)
     threading.Event().wait()
 
 
 def dns_answer(question: bytes) -> bytes:
-    """An A record of 192.0.2.53 for whatever is asked (RFC 1035)."""
+    """Return a response with the A record 192.0.2.53, whatever the query is (RFC 1035)."""
     record = b"\xc0\x0c" + struct.pack(">HHIH", 1, 1, 60, 4) + bytes([192, 0, 2, 53])
     return question[:2] + b"\x81\x80" + question[4:6] + b"\x00\x01\x00\x00\x00\x00" + question[12:] + record
 
@@ -73,6 +76,7 @@ def _send(connection: socket.socket) -> None:
 
 
 def _swallow(connection: socket.socket) -> None:
+    """Discard the input, and report the total number of bytes received after each read."""
     with contextlib.suppress(OSError), connection:
         total = 0
         while data := connection.recv(1 << 20):
@@ -98,44 +102,50 @@ def _datagrams(sock: socket.socket, answer: Any) -> None:
 
 
 def connect(host: str, port: int, timeout: float = 0.5) -> dict[str, Any]:
-    """One TCP connection and one echo."""
-    began = time.monotonic()
+    """Open a TCP connection, and return the echo or the name of the error, with the duration."""
+    started_at = time.monotonic()
     try:
         with socket.create_connection((host, port), timeout) as connection:
             connection.sendall(b"hello")
-            said = connection.recv(16).decode()
+            outcome = connection.recv(16).decode()
     except OSError as error:
-        said = type(error).__name__
-    return {"said": said, "seconds": time.monotonic() - began}
+        outcome = type(error).__name__
+    return {"said": outcome, "seconds": time.monotonic() - started_at}
 
 
 def datagrams(host: str, port: int, count: int, timeout: float = 0.5) -> dict[str, Any]:
-    """So many datagrams, of which some come back; errors of sending are told."""
+    """Send `count` datagrams, and return how many were echoed and which errors sending raised."""
     with socket.socket(family_of(host), socket.SOCK_DGRAM) as sock:
         sock.connect((host, port))
         sock.setblocking(False)
-        errors, back, sent = [], 0, 0
-        end = time.monotonic() + 30
-        last = time.monotonic()
-        while (sent < count or time.monotonic() - last < timeout) and back < count and time.monotonic() < end:
+        errors = []
+        received = 0
+        sent = 0
+        deadline = time.monotonic() + 30
+        last_activity = time.monotonic()
+        while (
+            (sent < count or time.monotonic() - last_activity < timeout)
+            and received < count
+            and time.monotonic() < deadline
+        ):
             if sent < count:
                 try:
                     sock.send(b"%d" % sent)
                 except OSError as error:
                     errors.append(type(error).__name__)
                 sent += 1
-                last = time.monotonic()
+                last_activity = time.monotonic()
             for _ in range(2):
                 with contextlib.suppress(BlockingIOError, ConnectionRefusedError):
                     sock.recv(64)
-                    back += 1
-                    last = time.monotonic()
+                    received += 1
+                    last_activity = time.monotonic()
             time.sleep(0.0005)
-    return {"sent": sent, "back": back, "errors": sorted(set(errors))}
+    return {"sent": sent, "back": received, "errors": sorted(set(errors))}
 
 
 def copies(host: str, port: int, count: int, patience: float = 0.7) -> dict[str, int]:
-    """Numbered datagrams: how many came back, copies included, and how many after one that was sent later."""
+    """Send numbered datagrams, and count the echoes (including duplicates) and those that were overtaken."""
     with socket.socket(family_of(host), socket.SOCK_DGRAM) as sock:
         sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 22)
         sock.connect((host, port))
@@ -143,72 +153,78 @@ def copies(host: str, port: int, count: int, patience: float = 0.7) -> dict[str,
         for number in range(count):
             sock.send(b"%d" % number)
             time.sleep(0.002)
-        back = overtaken = latest = 0
+        received = overtaken = highest_number = 0
         with contextlib.suppress(TimeoutError):
-            while True:  # they wait in the buffer, in the order in which they came
+            while True:  # The echoes wait in the receive buffer in order of arrival.
                 number = int(sock.recv(64))
-                back += 1
-                overtaken += number < latest
-                latest = max(latest, number)
-    return {"back": back, "overtaken": overtaken}
+                received += 1
+                overtaken += number < highest_number
+                highest_number = max(highest_number, number)
+    return {"back": received, "overtaken": overtaken}
 
 
 def round_trips(host: str, port: int, count: int) -> list[float]:
-    """Seconds of so many echoes over one TCP connection. Where packets are lost some take several seconds."""
-    found = []
+    """Return the durations in seconds of `count` echoes on one TCP connection.
+
+    With packet loss, an echo can take several seconds.
+    """
+    durations = []
     with socket.create_connection((host, port), 60) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for _ in range(count):
-            began = time.monotonic()
+            started_at = time.monotonic()
             connection.sendall(b"x")
             connection.recv(16)
-            found.append(time.monotonic() - began)
-    return found
+            durations.append(time.monotonic() - started_at)
+    return durations
 
 
 def pull(host: str, port: int, seconds: float, after: float = 0.0) -> float:
-    """Bytes a second that come in, those of the first `after` seconds left out."""
+    """Return the download rate in bytes per second, ignoring the first `after` seconds."""
     with socket.create_connection((host, port + 1), 5) as connection:
-        began = time.monotonic()
-        total = counted = 0
-        since = began
-        while (now := time.monotonic()) < began + seconds:
-            total += len(connection.recv(1 << 20))
-            if now - began < after:
-                counted, since = total, now
-        return (total - counted) / (time.monotonic() - since)
+        started_at = time.monotonic()
+        total_bytes = ignored_bytes = 0
+        measured_since = started_at
+        while (now := time.monotonic()) < started_at + seconds:
+            total_bytes += len(connection.recv(1 << 20))
+            if now - started_at < after:
+                ignored_bytes = total_bytes
+                measured_since = now
+        return (total_bytes - ignored_bytes) / (time.monotonic() - measured_since)
 
 
 def push(host: str, port: int, seconds: float) -> float:
-    """Bytes a second that arrive at the other end, as it tells."""
+    """Return the upload rate in bytes per second, based on the totals that the server reports."""
     with socket.create_connection((host, port + 2), 5) as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
         connection.settimeout(0.05)
-        began = time.monotonic()
-        told: list[tuple[float, int]] = []
-        rest = b""
-        # On a busy machine the other end may be silent for a while.
-        while time.monotonic() < began + seconds or not told or told[-1][0] - told[0][0] < seconds / 4:
+        started_at = time.monotonic()
+        reports: list[tuple[float, int]] = []
+        buffer = b""
+        # On a busy machine the server may be silent for a while.
+        while time.monotonic() < started_at + seconds or not reports or reports[-1][0] - reports[0][0] < seconds / 4:
             with contextlib.suppress(TimeoutError):
                 connection.send(bytes(16_384))
             connection.setblocking(False)
             with contextlib.suppress(BlockingIOError):
-                rest += connection.recv(65_536)
+                buffer += connection.recv(65_536)
             connection.settimeout(0.05)
-            while len(rest) >= 8:
-                if (now := time.monotonic()) > began + seconds / 4:
-                    told.append((now, struct.unpack(">Q", rest[:8])[0]))
-                rest = rest[8:]
-        # The median of many spans: on a busy machine some reports are read late.
-        spans = [(early, late) for early in told[:: 1 + len(told) // 50] for late in told[:: 1 + len(told) // 50]]
-        long = [(a, b) for a, b in spans if b[0] - a[0] >= seconds / 5] or [(told[0], told[-1])]
-        return statistics.median((b[1] - a[1]) / (b[0] - a[0]) for a, b in long)
+            while len(buffer) >= 8:
+                if (now := time.monotonic()) > started_at + seconds / 4:
+                    reports.append((now, struct.unpack(">Q", buffer[:8])[0]))
+                buffer = buffer[8:]
+        # Take the median over many spans, because a busy machine reads some reports late.
+        sampled_reports = reports[:: 1 + len(reports) // 50]
+        spans = [(start, end) for start in sampled_reports for end in sampled_reports]
+        long_spans = [(start, end) for start, end in spans if end[0] - start[0] >= seconds / 5]
+        long_spans = long_spans or [(reports[0], reports[-1])]
+        return statistics.median((end[1] - start[1]) / (end[0] - start[0]) for start, end in long_spans)
 
 
 def ask_dns(server: str, name: str, timeout: float = 0.5, tcp: bool = False) -> dict[str, Any]:
-    """One question; its code and the addresses that were answered."""
-    words = b"".join(bytes([len(word)]) + word.encode() for word in name.split("."))
-    question = b"\x12\x34\x01\x00\x00\x01" + bytes(6) + words + b"\0" + struct.pack(">HH", 1, 1)
+    """Send one DNS query, and return the response code and the addresses, or the name of the error."""
+    encoded_name = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
+    question = b"\x12\x34\x01\x00\x00\x01" + bytes(6) + encoded_name + b"\0" + struct.pack(">HH", 1, 1)
     try:
         if tcp:
             with socket.create_connection((server, 53), timeout) as connection:
@@ -223,17 +239,19 @@ def ask_dns(server: str, name: str, timeout: float = 0.5, tcp: bool = False) -> 
     except OSError as error:
         return {"error": type(error).__name__}
     count = struct.unpack(">H", answer[6:8])[0]
-    at = len(question)
+    offset = len(question)
     addresses = []
     for _ in range(count):
-        _, _, _, size = struct.unpack(">HHIH", answer[at + 2 : at + 12])
-        data = answer[at + 12 : at + 12 + size]
+        _, _, _, size = struct.unpack(">HHIH", answer[offset + 2 : offset + 12])
+        data = answer[offset + 12 : offset + 12 + size]
         addresses.append(socket.inet_ntop(socket.AF_INET, data))
-        at += 12 + size
+        offset += 12 + size
     return {"code": answer[3] & 15, "addresses": addresses}
 
 
-COMMANDS = {each.__name__: each for each in (serve, connect, datagrams, copies, round_trips, pull, push, ask_dns)}
+COMMANDS = {
+    command.__name__: command for command in (serve, connect, datagrams, copies, round_trips, pull, push, ask_dns)
+}
 
 if __name__ == "__main__":
     for line in sys.stdin:

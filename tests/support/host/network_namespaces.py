@@ -1,4 +1,4 @@
-"""Two hosts on a wire of their own: network namespaces with unique names, and what is measured within them."""
+"""Two network namespaces that are joined by a veth pair, and measurements inside them."""
 
 from __future__ import annotations
 
@@ -18,14 +18,19 @@ PORT = 5000
 
 
 class TwoHosts:
-    """`here` has 10.77.0.1 and fd77::1, `there` 10.77.0.2 and fd77::2; `there` serves as `measure.serve` says."""
+    """A client and a server namespace with unique names, joined by an interface named `wire`.
+
+    The client, `here`, has the addresses 10.77.0.1 and fd77::1. The server, `there`, has 10.77.0.2 and fd77::2, and
+    runs `network_meter.serve`.
+    """
 
     HERE = ("10.77.0.1", "fd77::1")
     THERE = ("10.77.0.2", "fd77::2")
 
     def __init__(self) -> None:
-        unique = uuid.uuid4().hex[:8]
-        self.here, self.there = f"rc-{unique}-a", f"rc-{unique}-b"
+        suffix = uuid.uuid4().hex[:8]
+        self.here = f"rc-{suffix}-a"
+        self.there = f"rc-{suffix}-b"
         self._processes: list[subprocess.Popen[bytes]] = []
         self._idle: dict[str, list[subprocess.Popen[bytes]]] = {}
         for name in (self.here, self.there):
@@ -39,11 +44,11 @@ class TwoHosts:
             self._call("ip", "-n", name, "addr", "add", f"{addresses[1]}/64", "dev", "wire", "nodad")
             self._call("ip", "-n", name, "link", "set", "wire", "up")
         self.serve(self.there, list(self.THERE))
-        for host in self.THERE:  # neighbours find each other a moment after the wire is up
-            tries = 0
+        for host in self.THERE:  # Neighbor discovery takes a moment after the link is up.
+            attempts = 0
             while self.measure("connect", host=host, port=PORT)["said"] != "hello":
-                tries += 1
-                assert tries < 20, f"{host} does not answer"
+                attempts += 1
+                assert attempts < 20, f"{host} does not answer"
 
     def serve(self, name: str, hosts: list[str]) -> None:
         """Start a server in a namespace."""
@@ -54,60 +59,63 @@ class TwoHosts:
         assert self.line(server) == "ready"
 
     def start(self, *words: str) -> subprocess.Popen[bytes]:
-        """A process that is ended with the namespaces, with pipes."""
+        """Start a process with piped input and output, which `close` kills."""
         process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self._processes.append(process)
         return process
 
     @staticmethod
     def line(process: subprocess.Popen[bytes]) -> str:
-        """The next line that it says."""
+        """Read the next line of a process's output."""
         assert process.stdout is not None
         return process.stdout.readline().decode().strip()
 
     def inside(self, where: str | None = None) -> subprocess.Popen[bytes]:
-        """A process that sits here, or in another namespace, and does nothing."""
+        """Start an idle process in the client's namespace, or in `where`."""
         process = self.start("ip", "netns", "exec", where or self.here, "sh", "-c", "echo here; exec sleep 300")
         assert self.line(process) == "here"
         return process
 
     def measure(self, command: str, where: str | None = None, **arguments: Any) -> Any:
-        """Run a command of `measure` here, or in another namespace; by a process that waits there for the next one."""
-        idle = self._idle.setdefault(where or self.here, [])
+        """Run a `network_meter` command in the client's namespace, or in `where`, and return its result.
+
+        The meter process is kept for the next command.
+        """
+        idle_meters = self._idle.setdefault(where or self.here, [])
         try:
-            process = idle.pop()
-        except IndexError:  # several measure at once, or nobody has yet
+            process = idle_meters.pop()
+        except IndexError:  # All meters are busy, or none has been started yet.
             process = self.start("ip", "netns", "exec", where or self.here, sys.executable, str(MEASURE))
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(f"{json.dumps([command, arguments])}\n".encode())
         process.stdin.flush()
         assert select.select([process.stdout], [], [], 60)[0], f"{command} does not end"
-        answer = self.line(process)
-        assert answer, f"{command} failed: see the output of the test"
-        idle.append(process)
-        return json.loads(answer)
+        result_line = self.line(process)
+        assert result_line, f"{command} failed: see the output of the test"
+        idle_meters.append(process)
+        return json.loads(result_line)
 
     def look(self, name: str | None = None) -> str:
-        """All of nftables and of traffic control in a namespace; of tables that are not ours, too."""
-        where = name or self.here
-        return self.nft(where) + self._call("ip", "netns", "exec", where, "tc", "qdisc", "show")
+        """Return the nftables rules and queuing disciplines of a namespace, including those of other programs."""
+        namespace = name or self.here
+        return self.nft(namespace) + self._call("ip", "netns", "exec", namespace, "tc", "qdisc", "show")
 
     @property
     def inode(self) -> int:
-        """By what the namespace `here` is known."""
+        """The inode number that identifies the client's namespace."""
         return Path(f"/run/netns/{self.here}").stat().st_ino
 
     def nft(self, name: str | None = None) -> str:
-        """`nft list ruleset` of a namespace."""
+        """Return the output of `nft list ruleset` in a namespace."""
         return self._call("ip", "netns", "exec", name or self.here, "nft", "list", "ruleset")
 
     def run(self, *words: str, text: str = "") -> str:
-        """A command here."""
+        """Run a command in the client's namespace and return its output."""
         return self._call("ip", "netns", "exec", self.here, *words, text=text)
 
     def close(self) -> None:
-        """Leave nothing."""
+        """Kill all processes and delete both namespaces."""
         for process in self._processes:
             process.kill()
             process.wait()
@@ -120,13 +128,13 @@ class TwoHosts:
 
     @staticmethod
     def _call(*words: str, text: str = "") -> str:
-        done = subprocess.run(words, capture_output=True, text=True, timeout=10, check=False, input=text)
-        assert done.returncode == 0, (words, done.stderr)
-        return done.stdout
+        completed = subprocess.run(words, capture_output=True, text=True, timeout=10, check=False, input=text)
+        assert completed.returncode == 0, (words, completed.stderr)
+        return completed.stdout
 
 
 def lacking() -> str:
-    """What this machine lacks to make two hosts; "" if nothing."""
+    """Return what this machine lacks to create the namespaces, or "" if it lacks nothing."""
     if os.geteuid() != 0:
         return "root, to make network namespaces"
     for name in ("ip", "nft", "tc"):

@@ -1,4 +1,4 @@
-"""What a stranger sees of two hosts on a wire."""
+"""Asynchronous measurements of the link between two network namespaces."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ FOUR, SIX = TwoHosts.THERE
 
 
 async def seen(hosts: TwoHosts, command: str, **arguments: Any) -> Any:
-    """A measurement, while the loop goes on."""
+    """Run a `network_meter` command without blocking the event loop."""
     return await asyncio.to_thread(hosts.measure, command, **arguments)
 
 
 async def connects(hosts: TwoHosts, host: str = FOUR, port: int = PORT, where: str | None = None) -> bool:
-    """Whether a TCP echo works."""
-    found = await seen(hosts, "connect", host=host, port=port, where=where)
-    return bool(found["said"] == "hello")
+    """Return whether a TCP echo succeeds."""
+    measurement = await seen(hosts, "connect", host=host, port=port, where=where)
+    return bool(measurement["said"] == "hello")

@@ -1,4 +1,4 @@
-"""The processes that bear a load, found from outside."""
+"""Find and inspect the stressor processes of a resource fault."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ Make = Callable[..., OneFault]
 
 
 def bearers(fault: OneFault) -> list[int]:
-    """The processes of its load, found by their environment."""
+    """Return the IDs of the fault's stressor processes, identified by their environment."""
     return [pid for step in fault.plan if "token" in step for pid in marks.bearers(step["token"])]
 
 
 def tree(fault: OneFault) -> list[psutil.Process]:
-    """The processes of its load, found by who started whom."""
-    mine = [each for each in psutil.Process().children() if each.pid in bearers(fault)]
-    return [each for one in mine for each in (one, *one.children(recursive=True))]
+    """Return the fault's stressors that are children of this process, with all their descendants."""
+    roots = [child for child in psutil.Process().children() if child.pid in bearers(fault)]
+    return [process for root in roots for process in (root, *root.children(recursive=True))]
 
 
 def of(pid: int, what: str) -> str:
-    """A file of a process in /proc."""
+    """Return the contents of a file in `/proc/<pid>`."""
     return Path(f"/proc/{pid}/{what}").read_text()

@@ -1,4 +1,4 @@
-"""Processes of the tests, and what /proc says of them."""
+"""Child processes that serve as the targets of process faults."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ SLEEPER = "import sys, time; print('up', flush=True); time.sleep(600)"
 
 
 class Stage:
-    """Processes of the test, each of which is found by a word on its command line."""
+    """The target processes of one test, which share a unique word on their command lines."""
 
     def __init__(self, folder: Path) -> None:
         self.word = f"rc-{os.path.basename(folder)}-{os.getpid()}"
         self.running: list[subprocess.Popen[bytes]] = []
 
     def start(self, *words: str, code: str = SLEEPER, **options: object) -> subprocess.Popen[bytes]:
-        """One more; returns when it is up."""
+        """Start a process and wait until it is running its script."""
         child = self.begin(*words, code=code, **options)
         assert child.stdout is not None
         assert child.stdout.readline() == b"up\n"
         return child
 
     def begin(self, *words: str, code: str = SLEEPER, **options: object) -> subprocess.Popen[bytes]:
-        """One more, which may be stopped before it is up."""
+        """Start a process without waiting for it, since a fault may stop it before it is ready."""
         child = subprocess.Popen(
             [sys.executable, "-c", code, self.word, *words],
             stdout=subprocess.PIPE,
@@ -36,7 +36,7 @@ class Stage:
 
     @property
     def pattern(self) -> str:
-        """A pattern of all their command lines, and of no other."""
+        """A glob pattern that matches the command lines of these processes and no others."""
         return f"*{self.word}*"
 
     def close(self) -> None:
@@ -46,9 +46,10 @@ class Stage:
 
 
 def state(child: subprocess.Popen[bytes]) -> str:
-    """The letter of proc(5)."""
+    """Return the state letter of a process, as described in proc(5)."""
     return Path(f"/proc/{child.pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
 def target(child: subprocess.Popen[bytes]) -> str:
+    """Return the name by which faults refer to a process."""
     return f"process:{child.pid}"

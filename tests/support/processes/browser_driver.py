@@ -1,4 +1,4 @@
-"""Chromium without a screen, as a person uses it: spoken to by its DevTools protocol."""
+"""Drive a headless Chromium like a user would, through the Chrome DevTools Protocol."""
 
 from __future__ import annotations
 
@@ -20,15 +20,17 @@ _CODES = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32, "End": 35, "ArrowLeft": 
 
 
 class Browser:
-    """One page."""
+    """A browser with one current page."""
 
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
-        self._socket, self._last, self._session = socket, 0, ""
+        self._socket = socket
+        self._last = 0
+        self._session = ""
         self.complaints: list[Any] = []
-        """What the page's policy refused, and errors of its scripts and on its console."""
+        """Content Security Policy violations, script errors, and errors and warnings on the page's console."""
 
     async def open(self, url: str) -> None:
-        """Returns when the page is loaded."""
+        """Navigate to a URL and wait until the page has loaded."""
         if not self._session:
             target = (await self.call("Target.createTarget", url="about:blank"))["targetId"]
             self._session = (await self.call("Target.attachToTarget", targetId=target, flatten=True))["sessionId"]
@@ -38,12 +40,12 @@ class Browser:
         await self.until(f"document.readyState == 'complete' && location.protocol == '{url.partition(':')[0]}:'")
 
     async def open_in_new_tab(self, url: str) -> None:
-        """As `open`; the page before stays open in its own."""
+        """Open a URL in a new tab, and leave the previous page open."""
         self._session = ""
         await self.open(url)
 
     async def call(self, method: str, **parameters: Any) -> Any:
-        """A command of the protocol."""
+        """Send a DevTools command and return its result."""
         self._last += 1
         session = {"sessionId": self._session} if self._session else {}
         await self._socket.send_json({"id": self._last, "method": method, "params": parameters, **session})
@@ -56,44 +58,50 @@ class Browser:
                     return message["result"]
 
     def _hear(self, message: dict[str, Any]) -> None:
-        method, told = message.get("method"), message.get("params", {})
-        wrong = method in ("Log.entryAdded", "Runtime.exceptionThrown")
-        if wrong or (method == "Runtime.consoleAPICalled" and told["type"] in ("error", "warning")):
-            self.complaints.append(told)
+        method = message.get("method")
+        parameters = message.get("params", {})
+        is_error = method in ("Log.entryAdded", "Runtime.exceptionThrown")
+        if is_error or (method == "Runtime.consoleAPICalled" and parameters["type"] in ("error", "warning")):
+            self.complaints.append(parameters)
 
     async def value(self, script: str) -> Any:
-        """What a script of the page gives; a promise is waited for."""
-        found = await self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
-        assert "exceptionDetails" not in found, found
-        return found["result"].get("value")
+        """Evaluate JavaScript in the page and return its value, awaiting it if it is a promise."""
+        evaluation = await self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
+        assert "exceptionDetails" not in evaluation, evaluation
+        return evaluation["result"].get("value")
 
     async def until(self, script: str, seconds: float = 60) -> None:
-        """Wait until a script gives something true."""
-        end = time.monotonic() + seconds
+        """Wait until a JavaScript expression is truthy."""
+        deadline = time.monotonic() + seconds
         while not await self.value(f"Boolean({script})"):
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 text = await self.value("document.body.innerText")
                 raise AssertionError(f"waited {seconds:g} s for: {script}\nthe page says:\n{text}")
             await asyncio.sleep(0.05)
 
     async def sees(self, text: str, seconds: float = 60) -> None:
-        """Wait until the page shows a text."""
+        """Wait until the page shows the given text."""
         await self.until(f"document.body?.innerText.includes({json.dumps(text)})", seconds)
 
     async def press(self, key: str, *, control: bool = False) -> None:
-        """A key, as `KeyboardEvent.key` names it."""
-        text = "" if control else {"Enter": "\r"}.get(key, key if len(key) == 1 else "")
-        number = _CODES.get(key, ord(key.upper()) if len(key) == 1 else 0)
-        told = {"key": key, "code": key, "windowsVirtualKeyCode": number, "modifiers": 2 * control}
-        for kind in ("keyDown", "keyUp"):
-            await self.call("Input.dispatchKeyEvent", type=kind, text=text, **told)
+        """Press and release a key, named as in `KeyboardEvent.key`."""
+        if control:
+            text = ""
+        elif key == "Enter":
+            text = "\r"
+        else:
+            text = key if len(key) == 1 else ""
+        key_code = _CODES.get(key, ord(key.upper()) if len(key) == 1 else 0)
+        event = {"key": key, "code": key, "windowsVirtualKeyCode": key_code, "modifiers": 2 if control else 0}
+        for event_type in ("keyDown", "keyUp"):
+            await self.call("Input.dispatchKeyEvent", type=event_type, text=text, **event)
 
     async def write(self, text: str) -> None:
-        """Put a text where the cursor is."""
+        """Insert text at the cursor."""
         await self.call("Input.insertText", text=text)
 
     async def click(self, words: str) -> None:
-        """The button or link with these words, once it is there and can be used."""
+        """Wait until the button or link with the given label is present and enabled, and click it."""
         script = (
             "[...document.querySelectorAll('button:not(:disabled, [aria-disabled=true]), a, summary')]"
             f".find((one) => one.innerText.trim() === {json.dumps(words)})"
@@ -102,29 +110,29 @@ class Browser:
         await self.value(f"{script}.click()")
 
     async def width(self, pixels: int, height: int = 900) -> None:
-        """Of the window."""
+        """Resize the window."""
         size = {"width": pixels, "height": height, "deviceScaleFactor": 1, "mobile": False}
         await self.call("Emulation.setDeviceMetricsOverride", **size)
 
     async def dark(self, wanted: bool) -> None:
-        """Whether the person prefers a dark page."""
+        """Set whether the user prefers a dark color scheme."""
         feature = {"name": "prefers-color-scheme", "value": "dark" if wanted else "light"}
         await self.call("Emulation.setEmulatedMedia", features=[feature])
 
     async def picture(self) -> bytes:
-        """The whole page as PNG."""
-        shot = await self.call("Page.captureScreenshot", captureBeyondViewport=True)
-        return base64.b64decode(shot["data"])
+        """Return a screenshot of the whole page as a PNG."""
+        screenshot = await self.call("Page.captureScreenshot", captureBeyondViewport=True)
+        return base64.b64decode(screenshot["data"])
 
 
 @asynccontextmanager
 async def chromium(folder: Path, *more: str) -> AsyncIterator[Browser]:
-    """Ended whatever happens. `more` are further words of its command line."""
-    words = ["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--disable-sync"]
-    words += ["--disable-component-update", "--remote-debugging-port=0", f"--user-data-dir={folder}", *more]
+    """Run Chromium with its profile in `folder` and the extra arguments `more`, and kill it on exit."""
+    arguments = ["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--disable-sync"]
+    arguments += ["--disable-component-update", "--remote-debugging-port=0", f"--user-data-dir={folder}", *more]
     if os.geteuid() == 0:
-        words.append("--no-sandbox")  # Chromium's needs another user than root
-    process = await asyncio.create_subprocess_exec("chromium", *words, stderr=asyncio.subprocess.PIPE)
+        arguments.append("--no-sandbox")  # Chromium's sandbox does not work for root.
+    process = await asyncio.create_subprocess_exec("chromium", *arguments, stderr=asyncio.subprocess.PIPE)
     try:
         assert process.stderr is not None
         async with asyncio.timeout(90):

@@ -1,4 +1,4 @@
-"""Real peers as processes on loopback, driven from outside over their API and with signals."""
+"""Run real peers as processes on loopback, and drive them through their API and with signals."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.processes.http_traffic import Sampler, Upstream, probe
 
 
 def words_of(process: psutil.Process) -> list[str]:
-    """The words that a process was started with; none if it has ended meanwhile."""
+    """Return the command line of a process, or an empty list if the process has exited."""
     try:
         return process.cmdline()
     except psutil.Error:
@@ -31,78 +31,103 @@ def words_of(process: psutil.Process) -> list[str]:
 
 
 def wait_until(condition: Callable[[], Any], seconds: float, what: str, interval: float = 0.05) -> Any:
-    """The first true value of `condition`; fails the test with `what` after `seconds`."""
-    end = time.monotonic() + seconds
-    last: object = None
-    while time.monotonic() < end:
+    """Poll `condition` and return its first true value.
+
+    Connection errors, API errors and failed lookups count as "not yet".
+
+    Raises:
+        AssertionError: The condition was not met within `seconds`. The message quotes `what`.
+    """
+    deadline = time.monotonic() + seconds
+    last_outcome: object = None
+    while time.monotonic() < deadline:
         try:
             value = condition()
             if value:
                 return value
-            last = value
+            last_outcome = value
         except (OSError, http.client.HTTPException, ApiError, LookupError) as error:
-            last = error
+            last_outcome = error
         time.sleep(interval)
-    raise AssertionError(f"waited {seconds} s for: {what}; last: {last!r}")
+    raise AssertionError(f"waited {seconds} s for: {what}; last: {last_outcome!r}")
 
 
 class ApiError(Exception):
-    """An answer of 400 or above."""
+    """An API response with a status of 400 or above."""
 
     def __init__(self, status: int, body: Any) -> None:
         super().__init__(f"{status}: {body}")
-        self.status, self.body = status, body
+        self.status = status
+        self.body = body
 
 
 def call(port: int, method: str, path: str, body: Any = None, timeout: float = 5.0) -> Any:
-    """One request to a peer's API; the JSON answer. Raises ApiError and OSError."""
+    """Send one request to a peer's API and return the body of the response, decoded if it is JSON.
+
+    Raises:
+        ApiError: The status is 400 or above.
+        OSError: The connection failed.
+    """
     address = f"127.0.0.1:{port}"
     connection = BlockingConnection(HttpEndpoint(address, unix_socket=socket_of(address)), timeout)
     try:
         payload = None if body is None else json.dumps(body)
         connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
-        answer = connection.getresponse()
-        data = answer.read()
-        kind = answer.getheader("Content-Type", "")
-        value = json.loads(data) if "json" in kind else data.decode()
-        if answer.status >= 400:
-            raise ApiError(answer.status, value)
-        return value
+        response = connection.getresponse()
+        data = response.read()
+        content_type = response.getheader("Content-Type", "")
+        response_body = json.loads(data) if "json" in content_type else data.decode()
+        if response.status >= 400:
+            raise ApiError(response.status, response_body)
+        return response_body
     finally:
         connection.close()
 
 
 def raftchaos(*words: str, given: str = "") -> subprocess.CompletedProcess[str]:
-    """A command of a user, which reads `given`."""
+    """Run a `raftchaos` command with `given` as its standard input."""
     command = [sys.executable, "-m", "raftchaos.cli.main", *words]
     return subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
 
 
 class PeerProcess:
-    """One `raftchaos peer`."""
+    """A `raftchaos peer` process with its own ports, data directory and log file."""
 
     def __init__(self, name: str, root: Path, proxies: list[dict[str, str]] | None = None) -> None:
-        self.name, self.root = name, root
+        self.name = name
+        self.root = root
         self.data = root / name
-        self.api, self.raft = free_port(), free_port()
+        self.api = free_port()
+        self.raft = free_port()
         self.config = root / f"{name}.yaml"
         self.log = root / f"{name}.log"
         self.process: subprocess.Popen[bytes] | None = None
         self.config.write_text(json.dumps({"proxies": proxies or []}))
 
     def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
-        """The command line of this peer."""
-        words = [
-            sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", self.name,
-            "--listen", f"127.0.0.1:{self.api}", "--raft-listen", f"127.0.0.1:{self.raft}",
-            "--data-dir", str(self.data), "--config", str(self.config),
-        ]  # fmt: skip
+        """Return the command line of this peer."""
+        arguments = [
+            sys.executable,
+            "-m",
+            "raftchaos.cli.main",
+            "peer",
+            "--name",
+            self.name,
+            "--listen",
+            f"127.0.0.1:{self.api}",
+            "--raft-listen",
+            f"127.0.0.1:{self.raft}",
+            "--data-dir",
+            str(self.data),
+            "--config",
+            str(self.config),
+        ]
         if join is not None:
-            words += ["--join", f"127.0.0.1:{join}"]
-        return [*words, *extra]
+            arguments += ["--join", f"127.0.0.1:{join}"]
+        return [*arguments, *extra]
 
     def start(self, join: int | None = None, extra: tuple[str, ...] = ()) -> PeerProcess:
-        """Start the process, in a session of its own; its output goes to `log`."""
+        """Start the process in its own session, and append its output to `log`."""
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 self.command(join, extra),
@@ -129,12 +154,12 @@ class PeerProcess:
         return call(self.api, "DELETE", path, timeout=timeout)
 
     def cli(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """A command that asks this peer."""
+        """Run a `raftchaos` command against this peer."""
         return raftchaos(*words, "--peer", f"127.0.0.1:{self.api}")
 
     def status(self) -> dict[str, Any]:
-        found: dict[str, Any] = self.get("/api/v1/status")
-        return found
+        status: dict[str, Any] = self.get("/api/v1/status")
+        return status
 
     def ready(self) -> bool:
         try:
@@ -144,26 +169,29 @@ class PeerProcess:
         return True
 
     def children(self) -> list[psutil.Process]:
-        """Its other processes that live now, proxy and reaper: they inherit a mark in their environment."""
-        found = []
+        """Return the peer's live helper processes, such as the data plane and the reaper.
+
+        They are recognized by an environment variable that they inherit from the main process.
+        """
+        children = []
         for process in psutil.process_iter():
             with contextlib.suppress(psutil.Error):
-                marked = process.pid != self.pid and process.environ().get("RAFTCHAOS_TEST_PEER") == str(self.data)
-                if marked and process.status() != psutil.STATUS_ZOMBIE:
-                    found.append(process)
-        return found
+                is_child = process.pid != self.pid and process.environ().get("RAFTCHAOS_TEST_PEER") == str(self.data)
+                if is_child and process.status() != psutil.STATUS_ZOMBIE:
+                    children.append(process)
+        return children
 
     def signal(self, number: int) -> None:
         os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """SIGKILL of main."""
+        """Send SIGKILL to the main process and wait for it to exit."""
         assert self.process is not None
         self.process.kill()
         self.process.wait(10)
 
     def stop(self, seconds: float = 30) -> int:
-        """A graceful stop; the exit code."""
+        """Stop the peer gracefully and return its exit code."""
         assert self.process is not None
         self.process.terminate()
         return self.process.wait(seconds)
@@ -173,14 +201,17 @@ class PeerProcess:
         return self.process.wait(seconds)
 
     def wait_childless(self, seconds: float = 20) -> None:
-        """Until no helper process of a peer that has ended is left; a reaper that starts sees it a moment later."""
+        """Wait until all helper processes of an exited peer are gone.
+
+        A reaper that is still starting notices the exit a moment later.
+        """
         wait_until(lambda: not self.children(), seconds, f"no process of {self.name} is left")
 
     def output(self) -> str:
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def end(self) -> None:
-        """Ends everything that belongs to this peer, by process id."""
+        """Kill all processes of this peer by process ID, and remove the record of its socket."""
         if self.process is None:
             return
         children = self.children()
@@ -197,15 +228,15 @@ class PeerProcess:
 
 
 class Cluster:
-    """Peers that found and join one cluster."""
+    """A group of peer processes that form one cluster."""
 
     def __init__(self, root: Path, extra: tuple[str, ...] = ()) -> None:
-        """`extra` are further words of every peer's command line."""
+        """Create an empty cluster. `extra` is appended to the command line of every peer."""
         self.root = root
         self.extra = extra
         self.peers: dict[str, PeerProcess] = {}
         self.config: dict[str, Any] = {}
-        """Further settings in the config file of every peer that is added."""
+        """Additional settings for the configuration file of every peer that is added."""
 
     def add(
         self, name: str, join: PeerProcess | None = None, proxies: list[dict[str, str]] | None = None
@@ -216,13 +247,13 @@ class Cluster:
         return peer.start(None if join is None else join.api, self.extra)
 
     def start(self, count: int, proxies: Callable[[str], list[dict[str, str]]] = lambda name: []) -> Cluster:
-        """`count` peers named node-1, node-2, …; returns when all are ready and registered."""
-        first: PeerProcess | None = None
+        """Start `count` peers named node-1, node-2 and so on, and wait until all are ready and registered."""
+        first_peer: PeerProcess | None = None
         for number in range(1, count + 1):
             name = f"node-{number}"
-            peer = self.add(name, first, proxies(name))
-            if first is None:
-                first = peer
+            peer = self.add(name, first_peer, proxies(name))
+            if first_peer is None:
+                first_peer = peer
                 wait_until(peer.ready, 60, f"{name} ready\n{peer.output()}")
         self.wait_ready()
         return self
@@ -234,15 +265,15 @@ class Cluster:
         return [peer for peer in self.peers.values() if peer.process is not None and peer.process.poll() is None]
 
     def wait_ready(self, seconds: float = 60) -> None:
-        """Until every running peer is ready and the registry shows each of them active."""
+        """Wait until every running peer is ready and sees all running peers as active."""
 
         def all_ready() -> bool:
             peers = self.running()
             if not all(peer.ready() for peer in peers):
                 return False
             for peer in peers:
-                nodes = {node["name"]: node["status"] for node in peer.get("/api/v1/nodes")["nodes"]}
-                if any(nodes.get(other.name) != "active" for other in peers):
+                node_statuses = {node["name"]: node["status"] for node in peer.get("/api/v1/nodes")["nodes"]}
+                if any(node_statuses.get(other.name) != "active" for other in peers):
                     return False
             return True
 
@@ -253,37 +284,40 @@ class Cluster:
             raise AssertionError(f"{error}\n{logs}") from None
 
     def leader(self, seconds: float = 30, among: list[PeerProcess] | None = None) -> PeerProcess:
-        """The peer that the others agree leads."""
+        """Wait until the running peers, or those in `among`, agree on one of them as leader, and return it."""
 
-        def agreed() -> PeerProcess | None:
+        def agreed_leader() -> PeerProcess | None:
             peers = among or self.running()
-            names = set()
+            leader_names = set()
             for peer in peers:
-                names.add(peer.status()["leader"])
-            if len(names) == 1:
-                name = names.pop()
+                leader_names.add(peer.status()["leader"])
+            if len(leader_names) == 1:
+                name = leader_names.pop()
                 if name in self.peers and self.peers[name] in peers:
                     return self.peers[name]
             return None
 
-        found: PeerProcess = wait_until(agreed, seconds, "one leader that all agree on")
-        return found
+        leader: PeerProcess = wait_until(agreed_leader, seconds, "one leader that all agree on")
+        return leader
 
     def submit(self, document: dict[str, Any], peer: PeerProcess | None = None, **more: Any) -> str:
-        """Submit through `peer` (or any running one); the task's id. The first document of a peer takes longer."""
-        chosen = peer or self.running()[0]
-        return str(chosen.post("/api/v1/tasks", {"document": document, **more}, timeout=60)["id"])
+        """Submit an experiment through `peer`, or the first running peer, and return the task's ID.
+
+        The timeout is long because a peer takes longer for its first document.
+        """
+        recipient = peer or self.running()[0]
+        return str(recipient.post("/api/v1/tasks", {"document": document, **more}, timeout=60)["id"])
 
     def wait_task(self, task: str, seconds: float, peer: PeerProcess | None = None) -> dict[str, Any]:
-        """The task once it has ended."""
-        final = {"completed", "failed", "aborted", "cancelled", "halted", "revertFailed"}
+        """Wait until a task has ended, and return it."""
+        final_statuses = {"completed", "failed", "aborted", "cancelled", "halted", "revertFailed"}
 
-        def ended() -> dict[str, Any] | None:
+        def task_if_ended() -> dict[str, Any] | None:
             view: dict[str, Any] = (peer or self.running()[0]).get(f"/api/v1/tasks/{task}")
-            return view if view["status"] in final else None
+            return view if view["status"] in final_statuses else None
 
-        found: dict[str, Any] = wait_until(ended, seconds, f"task {task} ended", 0.1)
-        return found
+        ended_task: dict[str, Any] = wait_until(task_if_ended, seconds, f"task {task} ended", 0.1)
+        return ended_task
 
     def end(self) -> None:
         for peer in self.peers.values():
@@ -291,19 +325,20 @@ class Cluster:
 
 
 class Shop:
-    """A cluster in which every node has a proxy `web` in front of one upstream, and steady traffic through each.
+    """A cluster in which every node has a proxy `web` to a shared upstream, with steady traffic through it.
 
-    Requests through the proxy of a node ask for the path "/" and its name, so the upstream can tell them apart.
+    Requests through a node's proxy use the path `/<node name>`, so that the upstream can tell the nodes apart.
     """
 
     def __init__(self, cluster: Cluster, upstream: Upstream) -> None:
-        self.cluster, self.upstream = cluster, upstream
+        self.cluster = cluster
+        self.upstream = upstream
         self.ports: dict[str, int] = {}
         self.samplers: dict[str, Sampler] = {}
         self._since = 0.0
 
     def proxies(self, name: str) -> list[dict[str, str]]:
-        """The configuration of a node's proxies."""
+        """Return the proxy configuration of a node."""
         port = self.ports.setdefault(name, free_port())
         return [{"name": "web", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{self.upstream.port}"}]
 
@@ -314,26 +349,36 @@ class Shop:
         return self
 
     def gaps(self, name: str) -> list[tuple[float, float]]:
-        """When the upstream saw nothing from this node's proxy, because that answered otherwise meanwhile: not because
-        the whole machine stood still."""
-        bad = [at for at, _, result in list(self.samplers[name].samples) if result != 200 and at > self._since]
-        return [gap for gap in self.upstream.gaps(f"/{name}") if any(gap[0] <= at <= gap[1] for at in bad)]
+        """Return the intervals in which a fault kept the requests through a node's proxy from the upstream.
+
+        A gap counts only if a request failed during it, which excludes pauses of the whole machine.
+        """
+        failure_times = [
+            started_at
+            for started_at, _, result in list(self.samplers[name].samples)
+            if result != 200 and started_at > self._since
+        ]
+        return [
+            gap
+            for gap in self.upstream.gaps(f"/{name}")
+            if any(gap[0] <= started_at <= gap[1] for started_at in failure_times)
+        ]
 
     def forget_gaps(self) -> None:
-        """From now on `gaps` tells only those that come."""
+        """Make `gaps` ignore everything that has happened so far."""
         self._since = time.monotonic()
 
     def clean(self, name: str) -> bool:
-        """Whether a request through the node's proxy is answered at once and well."""
-        _, seconds, result = probe(self.ports[name], f"/{name}")
-        return result == 200 and seconds < 0.5
+        """Return whether a request through the node's proxy succeeds without delay."""
+        _, seconds, status = probe(self.ports[name], f"/{name}")
+        return status == 200 and seconds < 0.5
 
     def wait_clean(self, seconds: float = 10) -> None:
-        """Until every proxy relays as if nothing had been."""
+        """Wait until every proxy relays normally."""
         self.wait_clean_of(*self.ports, seconds=seconds)
 
     def wait_clean_of(self, *names: str, seconds: float = 10) -> None:
-        """Until the proxies of these nodes relay as if nothing had been."""
+        """Wait until the proxies of the named nodes relay normally."""
         for name in names:
             wait_until(lambda name=name: self.clean(name), seconds, f"the proxy of {name} relays again")
 
@@ -345,7 +390,7 @@ class Shop:
 def orchestration(
     mode: str, steps: list[dict[str, Any]], targets: dict[str, Any] | None = None, **spec: Any
 ) -> dict[str, Any]:
-    """A document as a program writes it."""
+    """Return an experiment document with the given coordination mode and steps."""
     body: dict[str, Any] = {"coordinationMode": mode, "steps": steps, **spec}
     if targets is not None:
         body["targetNodes"] = targets
@@ -358,7 +403,7 @@ def orchestration(
 
 
 def outage(name: str, seconds: float, **more: Any) -> dict[str, Any]:
-    """A step in which the proxy answers every request itself, so that the upstream sees nothing."""
+    """Return a step in which the proxy answers every request with 503, so that none reaches the upstream."""
     return {
         "name": name,
         "scenario": "http_error",
@@ -369,11 +414,11 @@ def outage(name: str, seconds: float, **more: Any) -> dict[str, Any]:
 
 
 def injections(cluster: Cluster) -> dict[str, int]:
-    """How often each run was injected, by run id, summed over the `injected` lines of all peers' output."""
-    found: dict[str, int] = {}
+    """Return how often each run was injected, by run ID, according to the logs of all peers."""
+    counts: dict[str, int] = {}
     for peer in cluster.peers.values():
         for line in peer.output().splitlines():
             if " injected run=" in line:
-                run = line.split(" injected run=")[1].split()[0]
-                found[run] = found.get(run, 0) + 1
-    return found
+                run_id = line.split(" injected run=")[1].split()[0]
+                counts[run_id] = counts.get(run_id, 0) + 1
+    return counts

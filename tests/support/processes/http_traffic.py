@@ -1,4 +1,4 @@
-"""An upstream of proxies that knows when it was asked, and clients that ask and know how long it took."""
+"""An HTTP upstream that records when requests arrive, and clients that measure how long they take."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from typing import Any
 
 
 class Upstream:
-    """A real HTTP server that records when each request reached it, and answers with `status`."""
+    """A real HTTP server that records the arrival time of each request and responds with `status`."""
 
     def __init__(self, port: int = 0) -> None:
         self.arrivals: list[tuple[float, str]] = []
         self.status = 200
-        owner = self
+        upstream = self
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
             def do_GET(self) -> None:
-                owner.arrivals.append((time.monotonic(), self.path))
+                upstream.arrivals.append((time.monotonic(), self.path))
                 body = b"hello from upstream"
-                self.send_response(owner.status)
+                self.send_response(upstream.status)
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
                 self.wfile.write(body)
 
             def log_message(self, format: str, *args: Any) -> None:
-                """Quiet."""
+                """Suppress the access log."""
 
         self.server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
         self.server.daemon_threads = True
@@ -39,9 +39,9 @@ class Upstream:
         self.thread.start()
 
     def gaps(self, path: str, at_least: float = 0.6) -> list[tuple[float, float]]:
-        """When no request for `path` arrived for that many seconds: (last before, first after)."""
-        times = [at for at, asked in list(self.arrivals) if asked == path]
-        return [(a, b) for a, b in itertools.pairwise(times) if b - a >= at_least]
+        """Return the intervals of `at_least` seconds or more between consecutive requests for `path`."""
+        arrival_times = [arrived_at for arrived_at, request_path in list(self.arrivals) if request_path == path]
+        return [(earlier, later) for earlier, later in itertools.pairwise(arrival_times) if later - earlier >= at_least]
 
     def close(self) -> None:
         self.server.shutdown()
@@ -50,10 +50,12 @@ class Upstream:
 
 
 class Sampler:
-    """Asks for one path through one proxy again and again; keeps (start, seconds, status or error) of each request."""
+    """A thread that requests one path repeatedly and keeps the results of `probe` in `samples`."""
 
     def __init__(self, port: int, path: str = "/", interval: float = 0.05) -> None:
-        self.port, self.path, self.interval = port, path, interval
+        self.port = port
+        self.path = path
+        self.interval = interval
         self.samples: list[tuple[float, float, int | str]] = []
         self._stop = threading.Event()
         self.thread = threading.Thread(target=self._run, daemon=True)
@@ -69,22 +71,26 @@ class Sampler:
         self.thread.join(10)
 
     def slow(self, at_least: float) -> list[float]:
-        """The start times of the requests that took at least this many seconds."""
+        """Return the start times of the requests that took `at_least` seconds or more."""
         return [start for start, seconds, _ in self.samples if seconds >= at_least]
 
 
 def probe(port: int, path: str = "/", timeout: float = 5.0) -> tuple[float, float, int | str]:
-    """One request on a connection of its own: (start, seconds, status or the error's name)."""
+    """Send one GET request on a new connection.
+
+    Returns:
+        The monotonic start time, the duration in seconds, and the status or the name of the exception.
+    """
     start = time.monotonic()
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-    result: int | str
+    outcome: int | str
     try:
         connection.request("GET", path)
-        answer = connection.getresponse()
-        answer.read()
-        result = answer.status
+        response = connection.getresponse()
+        response.read()
+        outcome = response.status
     except (OSError, http.client.HTTPException) as error:
-        result = type(error).__name__
+        outcome = type(error).__name__
     finally:
         connection.close()
-    return start, time.monotonic() - start, result
+    return start, time.monotonic() - start, outcome

@@ -1,5 +1,7 @@
-"""What is done to a peer while it bears faults: after each, the host is to be as it was before them. And putting
-faults on for that."""
+"""Ways to make a peer fail while it has active faults, and a helper that injects those faults.
+
+After each failure, the host must return to the state that it had before the faults.
+"""
 
 from __future__ import annotations
 
@@ -15,26 +17,26 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchest
 
 
 def kill_main(peer: PeerProcess) -> None:
-    """SIGKILL of main."""
+    """Send SIGKILL to the main process."""
     peer.kill()
 
 
 def stop_main(peer: PeerProcess) -> None:
-    """SIGSTOP of main."""
+    """Send SIGSTOP to the main process."""
     peer.signal(signal.SIGSTOP)
 
 
 def end_all(peer: PeerProcess) -> None:
-    """SIGKILL of every process."""
+    """Send SIGKILL to every process of the peer."""
     children = peer.children()
     peer.kill()
     for child in children:
-        with contextlib.suppress(psutil.NoSuchProcess):  # it has ended with main
+        with contextlib.suppress(psutil.NoSuchProcess):  # The child may have exited with the main process.
             child.kill()
 
 
 def kill_all(peer: PeerProcess) -> None:
-    """SIGKILL of every process, and a new start."""
+    """Send SIGKILL to every process of the peer, and restart the peer."""
     end_all(peer)
     peer.start()
 
@@ -42,24 +44,24 @@ def kill_all(peer: PeerProcess) -> None:
 HARMS = [kill_main, stop_main, kill_all]
 
 HELPERS = ["raftchaos.proxy", "raftchaos.faults.reaper"]
-"""The modules of the processes beside main."""
+"""The modules that the peer's helper processes run."""
 
 
 def kill_helper(peer: PeerProcess, module: str) -> None:
-    """SIGKILL of one of them; returns when another one runs in its place."""
+    """Send SIGKILL to the helper process that runs `module`, and wait until it has been replaced."""
 
-    def running() -> set[psutil.Process]:
+    def running_helpers() -> set[psutil.Process]:
         return {child for child in peer.children() if module in words_of(child)}
 
-    victims = running()
+    victims = running_helpers()
     assert victims
     for victim in victims:
         victim.kill()
-    wait_until(lambda: running() - victims, 10, f"another {module} runs")
+    wait_until(lambda: running_helpers() - victims, 10, f"another {module} runs")
 
 
 def to_undo(peer: PeerProcess) -> list[str]:
-    """The runs whose undo records stand open."""
+    """Return the IDs of the runs that have open records in the undo journal."""
     journal = UndoJournal(peer.data)
     try:
         return [record.run for record in journal.open_records()]
@@ -68,20 +70,24 @@ def to_undo(peer: PeerProcess) -> list[str]:
 
 
 def put_on(cluster: Cluster, name: str, parameters: dict[str, Any], seconds: float) -> str:
-    """A task of one fault on the only node: its id, once it is on. On a busy machine a node may be degraded for a
-    moment, and an injection that takes too long is given up: then another task is submitted."""
+    """Submit a task with one fault to a single-node cluster, and return its ID once the fault is active.
+
+    On a busy machine the node may be degraded for a moment, or a slow injection may be abandoned. The task is then
+    submitted again.
+    """
     step = {"name": name, "scenario": name, "durationSeconds": seconds, "parameters": parameters}
-    meant = {"safety": {"disarm": [SELF_HARM]}} if name == "disk_fill" else {}  # the folder is on the peer's own disk
-    document = orchestration("parallel", [step], **meant)
+    # The folder that disk_fill fills is on the peer's own disk.
+    safety = {"safety": {"disarm": [SELF_HARM]}} if name == "disk_fill" else {}
+    document = orchestration("parallel", [step], **safety)
     document["metadata"] = {"name": name.replace("_", "-")}
 
-    def begun(task: str) -> list[str]:
+    def statuses_if_started(task: str) -> list[str]:
         view = cluster.running()[0].get(f"/api/v1/tasks/{task}")
-        found = [run["status"] for run in view["steps"][0]["runs"]]
-        return [] if {"planned", "granted"}.intersection(found) else found
+        statuses = [run["status"] for run in view["steps"][0]["runs"]]
+        return [] if {"planned", "granted"}.intersection(statuses) else statuses
 
-    def accepted() -> str:
+    def try_to_start() -> str:
         task = cluster.submit(document)
-        return task if wait_until(lambda: begun(task), 30, f"{name} has begun") == ["active"] else ""
+        return task if wait_until(lambda: statuses_if_started(task), 30, f"{name} has begun") == ["active"] else ""
 
-    return str(wait_until(accepted, 60, f"{name} is on"))
+    return str(wait_until(try_to_start, 60, f"{name} is on"))

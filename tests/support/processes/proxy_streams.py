@@ -1,4 +1,4 @@
-"""What is done to a stream through a proxy, and what of it is measured."""
+"""Inject faults into streams through a real proxy, and measure the effects."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from tests.support.proxy.engine_driver import complete
 from tests.support.proxy.process_driver import World, read_response, request
 
 DATA = random.Random(5).randbytes(400_000)
-SLACK = 0.5  # seconds that a busy machine may add to what is measured
+SLACK = 0.5  # The delay that a busy machine may add to a measurement.
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def inject(world: World, kind: str, proxy: str = "echo", **parameters: object) -> str:
-    """As a peer does it: with all parameters."""
+    """Inject a fault with its default parameters filled in, as a peer does."""
     return await world.inject(kind, proxy, **complete(kind, parameters))
 
 
 async def echoed(world: World, data: bytes = b"\x00ping") -> float:
-    """Seconds of one round trip on a connection of its own."""
+    """Return the duration in seconds of one round trip on a new connection."""
     reader, writer = await world.connect("echo")
-    begin = time.monotonic()
+    started_at = time.monotonic()
     writer.write(data)
     assert await reader.readexactly(len(data)) == data
-    return time.monotonic() - begin
+    return time.monotonic() - started_at
 
 
 async def ended(reader: asyncio.StreamReader) -> str:
-    """How the connection ends, within ten seconds."""
+    """Wait up to ten seconds for the connection to end, and return "reset" or "closed"."""
     try:
         async with asyncio.timeout(10):
             while await reader.read(65536):
@@ -42,24 +42,25 @@ async def ended(reader: asyncio.StreamReader) -> str:
 
 
 def listening() -> set[int]:
-    """Ports at which something listens, as the kernel says."""
+    """Return the listening IPv4 TCP ports, according to the kernel."""
     lines = Path("/proc/net/tcp").read_text().splitlines()[1:]
     return {int(fields[1].split(":")[1], 16) for fields in map(str.split, lines) if fields[3] == "0A"}
 
 
 async def eventually(attempt: Callable[[], Awaitable[object]]) -> None:
-    """Until it succeeds, for five seconds."""
-    end = time.monotonic() + 5
+    """Retry `attempt` after connection errors for up to five seconds."""
+    deadline = time.monotonic() + 5
     while True:
         try:
             await attempt()
         except (ConnectionError, asyncio.IncompleteReadError):
-            assert time.monotonic() < end
+            assert time.monotonic() < deadline
             await asyncio.sleep(0.02)
         else:
             return
 
 
 async def get(streams: Streams, target: str = "/", **headers: str) -> int:
+    """Send a GET request on an open connection and return the response's status."""
     streams[1].write(request("GET", target, **headers))
     return (await read_response(streams[0]))[0]

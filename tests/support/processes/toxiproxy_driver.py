@@ -1,4 +1,4 @@
-"""A peer that answers toxiproxy's API, services behind its proxies, and what a client sees of them by its own clock."""
+"""A real peer that serves toxiproxy's API, an echo server as its upstream, and client-side measurements."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProces
 
 
 class Echo(socketserver.BaseRequestHandler):
-    """Sends back what it receives; a first byte `n` asks for a megabyte in place of that."""
+    """A handler that echoes its input, but responds with one megabyte to a chunk that starts with `n`."""
 
     def handle(self) -> None:
         try:
@@ -28,14 +28,16 @@ class Echo(socketserver.BaseRequestHandler):
 
 
 class Server(socketserver.ThreadingTCPServer):
+    """A threaded TCP server that counts connection resets."""
+
     daemon_threads = True
     request_queue_size = 128
     resets = 0
-    """Connections that were reset."""
+    """The number of connections that were reset."""
 
 
 class Toxiproxy:
-    """One peer of a cluster, and its API for toxiproxy's clients."""
+    """A single-peer cluster, driven through its toxiproxy-compatible API."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -46,34 +48,34 @@ class Toxiproxy:
         self.upstream = f"127.0.0.1:{self.server.server_address[1]}"
 
     def start(self) -> PeerProcess:
-        """Start the peer; it answers when this returns."""
+        """Start the peer and wait until it is ready."""
         return self.cluster.start(1)["node-1"]
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """One request to the API. Raises ApiError."""
+        """Send one request to the toxiproxy API. Raise `ApiError` if it is rejected."""
         return call(self.port, method, path, body)
 
     def refusal(self, method: str, path: str, body: Any = None) -> tuple[int, str]:
-        """Status and text of an error."""
+        """Send a request that must be rejected, and return the status and the error message."""
         try:
-            found = self.call(method, path, body)
+            response = self.call(method, path, body)
         except ApiError as error:
             return error.status, error.body["error"]
-        raise AssertionError(f"{method} {path} was answered: {found}")
+        raise AssertionError(f"{method} {path} was answered: {response}")
 
     def create(self, name: str, **more: Any) -> int:
-        """A proxy in front of the service; its port."""
+        """Create a proxy to the echo server and return the proxy's port."""
         body = {"name": name, "listen": "127.0.0.1:0", "upstream": self.upstream, **more}
-        made = self.call("POST", "/proxies", body)
-        return int(made["listen"].rpartition(":")[2])
+        proxy = self.call("POST", "/proxies", body)
+        return int(proxy["listen"].rpartition(":")[2])
 
     def add(self, proxy: str, type_: str, **more: Any) -> dict[str, Any]:
-        """A toxic; what is neither name, stream nor toxicity is an attribute."""
-        fixed = {key: more.pop(key) for key in ("name", "stream", "toxicity") if key in more}
-        made: dict[str, Any] = self.call(
-            "POST", f"/proxies/{proxy}/toxics", {"type": type_, **fixed, "attributes": more}
+        """Add a toxic. Keyword arguments other than `name`, `stream` and `toxicity` become its attributes."""
+        top_level_fields = {key: more.pop(key) for key in ("name", "stream", "toxicity") if key in more}
+        toxic: dict[str, Any] = self.call(
+            "POST", f"/proxies/{proxy}/toxics", {"type": type_, **top_level_fields, "attributes": more}
         )
-        return made
+        return toxic
 
     def close(self) -> None:
         self.server.shutdown()
@@ -81,42 +83,42 @@ class Toxiproxy:
 
 
 def connect(port: int) -> socket.socket:
-    """A client's connection."""
+    """Connect to a port on loopback."""
     return socket.create_connection(("127.0.0.1", port), 10)
 
 
 def timed(action: Callable[[], Any]) -> float:
-    """How many seconds something takes, by the client's clock."""
-    begin = time.monotonic()
+    """Run `action` and return its duration in seconds."""
+    started_at = time.monotonic()
     action()
-    return time.monotonic() - begin
+    return time.monotonic() - started_at
 
 
 def ask(sock: socket.socket, data: bytes = b"\x00hello") -> bytes:
-    """Send, and what comes back: as much, b"" at the end of the stream."""
+    """Send `data` and return a reply of the same length, or less if the stream ends first."""
     sock.sendall(data)
     return receive(sock, len(data))
 
 
 def receive(sock: socket.socket, size: int) -> bytes:
-    """So many bytes, or what comes until the end."""
-    got = b""
-    while len(got) < size and (data := sock.recv(size - len(got))):
-        got += data
-    return got
+    """Receive `size` bytes, or fewer if the stream ends first."""
+    received = b""
+    while len(received) < size and (data := sock.recv(size - len(received))):
+        received += data
+    return received
 
 
 def relays(port: int, within: float = 0.5) -> bool:
-    """Whether a client is served at once and well."""
+    """Return whether an echo through the port succeeds in less than `within` seconds."""
     with contextlib.suppress(OSError), connect(port) as sock:
-        begin = time.monotonic()
+        started_at = time.monotonic()
         sock.settimeout(within)
-        return ask(sock) == b"\x00hello" and time.monotonic() - begin < within
+        return ask(sock) == b"\x00hello" and time.monotonic() - started_at < within
     return False
 
 
 def refuses(port: int) -> bool:
-    """Whether nothing listens there."""
+    """Return whether connections to the port are refused."""
     try:
         connect(port).close()
     except ConnectionRefusedError:
@@ -125,7 +127,7 @@ def refuses(port: int) -> bool:
 
 
 def hangs_up(sock: socket.socket, within: float = 5) -> bool:
-    """Whether the connection ends, in whichever way."""
+    """Return whether the connection is closed or reset before it has been idle for `within` seconds."""
     sock.settimeout(within)
     try:
         while sock.recv(65536):

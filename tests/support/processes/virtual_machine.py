@@ -1,6 +1,7 @@
-"""What every virtual machine of the tests has in common: what its guest says reaches us, and its power can be cut.
+"""The base class of the tests' virtual machines, which receives the guest's messages and can cut its power.
 
-SIGKILL is a power cut: what the guest's kernel has not written to its disk was in the guest's memory, and is gone.
+The guest sends messages as marked JSON lines on its standard output. SIGKILL acts as a power cut: data that the guest's
+kernel has not written to disk existed only in the guest's memory, and is lost.
 """
 
 from __future__ import annotations
@@ -19,27 +20,27 @@ from typing import Any, Final, NamedTuple, Self
 
 PROJECT: Final = Path(__file__).parents[3]
 WITH_US: Final = ("setpriv", "--pdeathsig", "KILL")
-"""Before a command: it ends with the tests, also if those are killed."""
+"""A command prefix that makes the command exit with the test process, even if that is killed."""
 _MARK: Final = b"--> "
 
 
 class Said(NamedTuple):
-    """What the guest has said, and when that reached us."""
+    """A message from the guest, with the monotonic time at which the host received it."""
 
     at: float
     what: dict[str, Any]
 
 
 def say(**what: Any) -> None:
-    """In the guest: tell this to the outside. Once this returns, no power cut takes it back."""
-    os.write(1, b"\n" + _MARK + json.dumps(what).encode() + b"\n")  # a line of its own
+    """Send a message from the guest to the host. Once this returns, a power cut cannot lose the message."""
+    os.write(1, b"\n" + _MARK + json.dumps(what).encode() + b"\n")  # The message needs its own line.
 
 
 class Guest(ABC):
-    """One boot, from `with` to its end, which is a power cut."""
+    """A virtual machine that boots when its `with` block begins and loses power when the block ends."""
 
     def __init__(self, folder: Path) -> None:
-        """`folder` gets what the kernel says."""
+        """Create a machine whose kernel log is written to `folder`."""
         self.folder = folder
         self._changed = threading.Condition()
         self._said: list[Said] = []
@@ -49,7 +50,7 @@ class Guest(ABC):
 
     @abstractmethod
     def command(self) -> list[str]:
-        """Prepare `folder`; the words that boot. What the guest says is to be their output."""
+        """Prepare `folder` and return the boot command, whose standard output must carry the guest's messages."""
 
     def __enter__(self) -> Self:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -66,20 +67,20 @@ class Guest(ABC):
 
     @property
     def log(self) -> Path:
-        """What the kernel, or the program that runs it, has complained about."""
+        """The file with the error output of the kernel, or of the program that runs it."""
         return self.folder / "kernel.log"
 
     def said(self, **wanted: Any) -> list[Said]:
-        """All that was said so far and has these fields; `...` stands for any value."""
-        return [one for one in list(self._said) if _fits(one.what, wanted)]
+        """Return the messages received so far that have the given fields. `...` matches any value."""
+        return [message for message in list(self._said) if _fits(message.what, wanted)]
 
     def wait(self, seconds: float, **wanted: Any) -> Said:
-        """The first thing said that has these fields."""
+        """Wait for a message with the given fields, and return the first match."""
         self.until(lambda: bool(self.said(**wanted)), seconds, str(wanted))
         return self.said(**wanted)[0]
 
     def until(self, condition: Callable[[], bool], seconds: float, what: str) -> None:
-        """Wait until what was said makes the condition true. Fails the test if that takes too long."""
+        """Wait until the guest's messages make `condition` true. Fail the test on a timeout or a guest failure."""
         with self._changed:
             if not self._changed.wait_for(lambda: condition() or self._failed(), seconds) or not condition():
                 raise AssertionError(f"waited {seconds:g} s for {what}; the guest said:\n{self}")
@@ -88,7 +89,7 @@ class Guest(ABC):
         """Cut the power."""
         if self._process is None:
             return
-        # The kernel and the processes of its programs, all at once: none of these may run on without its kernel.
+        # Kill the kernel and the guest's processes together, because none of them may outlive the kernel.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait(10)
@@ -96,8 +97,8 @@ class Guest(ABC):
         self._reader.join(10)
 
     def __str__(self) -> str:
-        said = [str(one.what) for one in self._said[-40:]]
-        return "\n".join([*said, *self._rest[-100:], self.log.read_text(errors="replace")[-1000:]])
+        messages = [str(message.what) for message in self._said[-40:]]
+        return "\n".join([*messages, *self._rest[-100:], self.log.read_text(errors="replace")[-1000:]])
 
     def _failed(self) -> bool:
         return not self._reader.is_alive() or bool(self.said(failed=...))
@@ -108,7 +109,8 @@ class Guest(ABC):
         with self._process.stdout as lines:
             for line in lines:
                 with self._changed:
-                    if line.startswith(_MARK) and line.endswith(b"\n"):  # a power cut may tear the last one
+                    # A power cut may truncate the last line.
+                    if line.startswith(_MARK) and line.endswith(b"\n"):
                         self._said.append(Said(time.monotonic(), json.loads(line.removeprefix(_MARK))))
                     else:
                         self._rest.append(line.decode(errors="replace").rstrip())

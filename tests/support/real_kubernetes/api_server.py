@@ -1,5 +1,7 @@
-"""A real Kubernetes API server on free ports of loopback, from built programs: etcd, a server of 1.20 for the core, and
-behind it one of 1.36 for CRDs and custom resources."""
+"""A real Kubernetes API server on free loopback ports, run from prebuilt binaries.
+
+It consists of etcd, a 1.20 server for the core API, and behind that a 1.36 server for CRDs and custom resources.
+"""
 
 from __future__ import annotations
 
@@ -23,33 +25,40 @@ from tests.support.processes.cluster_driver import ApiError, wait_until
 
 ROOT: Final = Path(__file__).parents[3]
 PROGRAMS: Final = Path(os.environ.get("RAFTCHAOS_TEST_KUBE") or ROOT.parent / "shared" / "kube")
-"""Folder with `kube-all.tar.zst` and `certs.py`."""
+"""The directory that contains `kube-all.tar.zst` and `certs.py`."""
 DEPLOY: Final = ROOT / "deploy" / "kubernetes"
 CUSTOM: Final = "/apis/raftchaos.io/v1"
 RESOURCES: Final = f"{CUSTOM}/namespaces/default/chaosorchestrations"
 
-_ADMIN, _OPERATOR = "admin-token", "operator-token"
+_ADMIN = "admin-token"
+_OPERATOR = "operator-token"
 _USER: Final = "system:serviceaccount:raftchaos:raftchaos-operator"
 _PROGRAMS: Final = ("kube-apiserver", "apiextensions-apiserver")
 _MERGE: Final = "application/merge-patch+json"
 
 Right = tuple[str, str, str]
-"""Group, resource and verb."""
+"""An API group, a resource and a verb."""
 
 
 def lacking() -> str:
-    """What this machine lacks for it."""
+    """Return what this machine lacks to run the API server, or "" if it lacks nothing."""
     if not (PROGRAMS / "kube-all.tar.zst").exists():
         return "the programs of Kubernetes: RAFTCHAOS_TEST_KUBE names the folder of kube-all.tar.zst"
-    needed = {"etcd": "etcd-server", "zstd": "zstd", "kubectl": "kubectl"}
-    missing = (f"{name} (Debian's {package})" for name, package in needed.items() if shutil.which(name) is None)
+    debian_packages = {"etcd": "etcd-server", "zstd": "zstd", "kubectl": "kubectl"}
+    missing = (
+        f"{name} (Debian's {package})" for name, package in debian_packages.items() if shutil.which(name) is None
+    )
     return next(missing, "")
 
 
 def shipped(folder: str | Path) -> list[dict[str, Any]]:
-    """What `kubectl apply -k` would send, of an overlay of `deploy/` or of another folder, for a core of 1.20."""
-    made = subprocess.run(["kubectl", "kustomize", DEPLOY / folder], check=True, capture_output=True, timeout=60)
-    documents = list(yaml.safe_load_all(made.stdout))
+    """Return the manifests that `kubectl apply -k` would send, adapted to Kubernetes 1.20.
+
+    Args:
+        folder: The name of an overlay in `deploy/kubernetes`, or an absolute path.
+    """
+    kustomize = subprocess.run(["kubectl", "kustomize", DEPLOY / folder], check=True, capture_output=True, timeout=60)
+    documents = list(yaml.safe_load_all(kustomize.stdout))
     for document in documents:
         if document["kind"] == "PodDisruptionBudget":
             document["apiVersion"] = "policy/v1beta1"
@@ -57,19 +66,19 @@ def shipped(folder: str | Path) -> list[dict[str, Any]]:
 
 
 def used(log: Path, users: Collection[str]) -> set[Right]:
-    """What these users asked for, and were allowed, by the audit log of an API server."""
-    found = set()
+    """Return the permissions that `users` exercised successfully, according to an audit log."""
+    permissions = set()
     for line in log.read_text().splitlines():
         event = json.loads(line)
-        about = event.get("objectRef", {})
+        object_ref = event.get("objectRef", {})
         if event["user"].get("username") in users and event.get("responseStatus", {}).get("code", 500) < 300:
-            resource = "/".join(filter(None, (about["resource"], about.get("subresource"))))
-            found.add((about.get("apiGroup", ""), resource, event["verb"]))
-    return found
+            resource = "/".join(filter(None, (object_ref["resource"], object_ref.get("subresource"))))
+            permissions.add((object_ref.get("apiGroup", ""), resource, event["verb"]))
+    return permissions
 
 
 def granted(roles: Iterable[dict[str, Any]]) -> set[Right]:
-    """What these roles allow."""
+    """Return the permissions that the given RBAC roles grant."""
     return {
         (group, resource, verb)
         for role in roles
@@ -81,14 +90,18 @@ def granted(roles: Iterable[dict[str, Any]]) -> set[Right]:
 
 
 class KubernetesApi:
-    """The server; `account` is the folder of the operator's service account, which has the role of `deploy/`."""
+    """A driver for the API server.
+
+    `account` is the directory of the operator's service account, which has the role defined in `deploy/`.
+    """
 
     def __init__(self, root: Path) -> None:
-        self._root, self.account = root, root / "account"
+        self._root = root
+        self.account = root / "account"
         self._etcd, self._etcd_peers, self._core, self._crds = (free_port() for _ in range(4))
         self.url = f"https://127.0.0.1:{self._core}"
         self.webhook = free_port()
-        """Where an operator is asked when something is applied."""
+        """The port on which the API server calls the operator's admission webhook."""
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         subprocess.run(["tar", "--zstd", "-C", root, "-xf", PROGRAMS / "kube-all.tar.zst", *_PROGRAMS], check=True)
         subprocess.run([sys.executable, PROGRAMS / "certs.py", root], check=True)
@@ -110,12 +123,13 @@ class KubernetesApi:
             "current-context": "x",
         }
         self.admin = root / "admin.yaml"
-        """For kubectl."""
+        """The administrator's kubeconfig file, for kubectl."""
         self.admin.write_text(json.dumps(config))
 
     def start(self) -> None:
-        """Start all three; returns when CRDs and the resources of `deploy/` are served."""
-        etcd, peers = f"http://127.0.0.1:{self._etcd}", f"http://127.0.0.1:{self._etcd_peers}"
+        """Start etcd and both servers, apply the production manifests, and wait until custom resources are served."""
+        etcd = f"http://127.0.0.1:{self._etcd}"
+        peers = f"http://127.0.0.1:{self._etcd_peers}"
         self._run(
             *("etcd", f"--data-dir={self._root}/etcd", "--unsafe-no-fsync", f"--initial-cluster=default={peers}"),
             *(f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}"),
@@ -132,13 +146,13 @@ class KubernetesApi:
         )
         self._pass_on()
         for document in shipped("production"):
-            if document["kind"] == "MutatingWebhookConfiguration":  # the operator is no pod here
+            if document["kind"] == "MutatingWebhookConfiguration":  # The operator does not run in a pod here.
                 document["webhooks"][0]["clientConfig"] = {"url": f"https://127.0.0.1:{self.webhook}/admission"}
             self.create(document)
         wait_until(lambda: self.get(f"{CUSTOM}/chaosorchestrations"), 60, "the resources are served")
 
     def start_core(self) -> None:
-        """Start the server that clients speak to; returns when it is ready."""
+        """Start the core server, to which clients connect, and wait until it is ready."""
         self._run(
             *("./kube-apiserver", f"--etcd-servers=http://127.0.0.1:{self._etcd}", "--bind-address=127.0.0.1"),
             *(f"--secure-port={self._core}", "--tls-cert-file=api.crt", "--tls-private-key-file=api.key"),
@@ -155,13 +169,13 @@ class KubernetesApi:
         wait_until(lambda: self.get("/readyz"), 90, "the API server is ready", 0.5)
 
     def kill_core(self) -> None:
-        """SIGKILL of the server that clients speak to."""
+        """Send SIGKILL to the core server."""
         process = self._processes["kube-apiserver"]
         process.kill()
         process.wait(10)
 
     def end(self) -> None:
-        """Ends all processes, and removes the programs: pytest keeps folders."""
+        """Kill all processes, and delete the binaries because pytest keeps temporary directories."""
         for process in self._processes.values():
             process.kill()
             process.wait(10)
@@ -169,17 +183,22 @@ class KubernetesApi:
             (self._root / program).unlink()
 
     def ask(self, method: str, path: str, body: Any = None, *, content_type: str = "application/json") -> Any:
-        """One request as an admin; the answer. Raises ApiError and OSError."""
+        """Send one request as an administrator and return the body of the response.
+
+        Raises:
+            ApiError: The status is 400 or above.
+            OSError: The connection failed.
+        """
         connection = http.client.HTTPSConnection("127.0.0.1", self._core, timeout=15, context=self._context)
         with contextlib.closing(connection):
             headers = {"Authorization": f"Bearer {_ADMIN}", "Content-Type": content_type}
             connection.request(method, path, None if body is None else json.dumps(body), headers)
-            answer = connection.getresponse()
-            data = answer.read().decode()
-            value = json.loads(data) if data.startswith("{") else data
-            if answer.status >= 400:
-                raise ApiError(answer.status, value)
-            return value
+            response = connection.getresponse()
+            data = response.read().decode()
+            response_body = json.loads(data) if data.startswith("{") else data
+            if response.status >= 400:
+                raise ApiError(response.status, response_body)
+            return response_body
 
     def get(self, path: str) -> Any:
         return self.ask("GET", path)
@@ -189,7 +208,8 @@ class KubernetesApi:
 
     def create(self, document: dict[str, Any], query: str = "") -> Any:
         """Create a resource of any kind that the tests use."""
-        kind, namespace = document["kind"], document["metadata"].get("namespace")
+        kind = document["kind"]
+        namespace = document["metadata"].get("namespace")
         group = document["apiVersion"]
         path = f"/apis/{group}" if "/" in group else f"/api/{group}"
         if namespace is None and kind.startswith("Chaos"):
@@ -198,31 +218,33 @@ class KubernetesApi:
         return self.ask("POST", f"{path}/{kind.lower()}s{query}", document)
 
     def used_by_operator(self) -> set[Right]:
-        """What the operator asked for, and was allowed."""
+        """Return the permissions that the operator has exercised successfully."""
         return used(self._root / "audit.log", {_USER})
 
     def _pass_on(self) -> None:
-        """CRDs and our group are served by the newer server."""
-        ports = {"type": "ExternalName", "externalName": "localhost", "ports": [{"port": self._crds}]}
+        """Configure the core server to forward CRDs and the raftchaos.io group to the newer server."""
+        service_spec = {"type": "ExternalName", "externalName": "localhost", "ports": [{"port": self._crds}]}
         service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "crd", "namespace": "kube-system"}}
-        wait_until(lambda: self.create({**service, "spec": ports}), 30, "there is the namespace kube-system")
-        registered = "/apis/apiregistration.k8s.io/v1/apiservices"
-        behind = {
+        wait_until(lambda: self.create({**service, "spec": service_spec}), 30, "there is the namespace kube-system")
+        api_services_path = "/apis/apiregistration.k8s.io/v1/apiservices"
+        backend_spec = {
             "version": "v1",
             "groupPriorityMinimum": 16700,
             "versionPriority": 15,
             "caBundle": base64.b64encode((self._root / "ca.crt").read_bytes()).decode(),
             "service": {"name": "crd", "namespace": "kube-system", "port": self._crds},
         }
-        change = {
+        patch = {
             "metadata": {"labels": {"kube-aggregator.kubernetes.io/automanaged": None}},
-            "spec": {**behind, "group": "apiextensions.k8s.io"},
+            "spec": {**backend_spec, "group": "apiextensions.k8s.io"},
         }
-        self.merge(f"{registered}/v1.apiextensions.k8s.io", change)
-        ours = {"metadata": {"name": "v1.raftchaos.io"}, "spec": {**behind, "group": "raftchaos.io"}}
-        self.ask("POST", registered, {"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", **ours})
-        served = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-        wait_until(lambda: "items" in self.get(served), 60, "CRDs are served")
+        self.merge(f"{api_services_path}/v1.apiextensions.k8s.io", patch)
+        api_service = {"metadata": {"name": "v1.raftchaos.io"}, "spec": {**backend_spec, "group": "raftchaos.io"}}
+        self.ask(
+            "POST", api_services_path, {"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", **api_service}
+        )
+        crds_path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+        wait_until(lambda: "items" in self.get(crds_path), 60, "CRDs are served")
 
     def _run(self, program: str, *words: str) -> None:
         name = Path(program).name

@@ -1,7 +1,7 @@
-"""A whole Kubernetes of one node in namespaces of its own, with raftchaos installed as docs/kubernetes.md says.
+"""A single-node Kubernetes cluster in its own Linux namespaces, with raftchaos installed per docs/kubernetes.md.
 
-Pods run raftchaos from this checkout: their image is an empty folder, and the machine's programs are mounted into it.
-There is no DNS, so the names of the peers stand in the pods' /etc/hosts, with services of fixed addresses behind them.
+Pods run raftchaos from this checkout: their image is empty, and the host's programs are mounted into it. There is no
+DNS, so the peers' names are in each pod's /etc/hosts, and point to services with fixed addresses.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ GUIDE: Final = ROOT / "docs" / "kubernetes.md"
 USER: Final = 65532
 VOTERS: Final = 3
 SHOP: Final = "10.96.0.30"
-"""Address of the service `web` in the namespace `shop`."""
+"""The address of the service `web` in the namespace `shop`."""
 PROVIDER: Final = "10.96.0.39"
-"""Where the peers find a payment provider."""
+"""The address at which the peers reach a payment provider."""
 _ADDRESSES: Final = {
     f"raftchaos-{number}.raftchaos.raftchaos.svc": f"10.96.0.{20 + number}" for number in range(VOTERS)
 }
 _OPERATOR: Final = "10.96.0.29"
-"""Where the API server asks the operator who may do what."""
+"""The address at which the API server calls the operator's webhook."""
 MOUNTED: Final = {"usr": Path("/usr"), "checkout": ROOT, "environment": Path(sys.prefix)}
-"""What pods see of this machine, by the name of the volume."""
+"""The host directories that are mounted into pods, by volume name."""
 _SHARES: Final = 20 * 1024
-"""Of the processors; a process of its own has 1024."""
+"""The cluster's CPU weight. A single process has 1024."""
 _CONTAINERS: Final = {"StatefulSet": "peer", "DaemonSet": "peer", "Deployment": "operator"}
 
 
@@ -58,7 +58,7 @@ setsid "${words[@]}" >> "$0.log" 2>&1 < /dev/null & echo $! > "$0.pid"
 
 
 def lacking_for_pods() -> str:
-    """What this machine lacks for it."""
+    """Return what this machine lacks to run the cluster, or "" if it lacks nothing."""
     missing = [f"{name} (Debian's {package})" for name, package in _NEEDED.items() if shutil.which(name) is None]
     if not Path(sys.base_prefix).is_relative_to("/usr"):
         missing.append("a Python that pods see: make the environment anew, with PYTHON=/usr/bin/python3")
@@ -66,19 +66,20 @@ def lacking_for_pods() -> str:
 
 
 class PodCluster:
-    """The cluster; everything is asked with kubectl, as an admin."""
+    """A driver for the cluster, which uses kubectl as an administrator."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self._home, self._work = root / "kube", root / "cluster"
+        self._home = root / "kube"
+        self._work = root / "cluster"
         self._documents = root / "production.yaml"
 
     def start(self) -> None:
-        """Returns when the node is ready and our definitions can be applied."""
+        """Start the cluster, and wait until the node is ready and the CRDs can be applied."""
         shutil.copytree(PROGRAMS, self._home, ignore=shutil.ignore_patterns("*.zst"))
         (self._home / "bin").mkdir()
-        for made in ("img", "rootfs/pause", "rootfs/host"):
-            (self._home / made).mkdir(parents=True)
+        for directory in ("img", "rootfs/pause", "rootfs/host"):
+            (self._home / directory).mkdir(parents=True)
         subprocess.run(["tar", "--zstd", "-C", self._home / "bin", "-xf", PROGRAMS / "kube-all.tar.zst"], check=True)
         pause = self._home / "rootfs" / "pause" / "pause"
         subprocess.run(["gcc", "-O2", "-static", "-s", "-o", pause, PROGRAMS / "pause.c"], check=True)
@@ -87,93 +88,109 @@ class PodCluster:
             (host / folder).mkdir()
         for link in ("bin", "sbin", "lib", "lib64"):
             (host / link).symlink_to(f"usr/{link}")
-        path = {"Env": ["PATH=/usr/sbin:/usr/bin"]}
-        for name, config in (("pause:3.2", {"Entrypoint": ["/pause"]}), ("host:1", {"Cmd": ["/bin/sh"], **path})):
-            of = name.partition(":")[0]
-            pack(self._home / "rootfs" / of, f"localhost/{name}", self._home / "img" / f"{of}.tar", config)
+        path_config = {"Env": ["PATH=/usr/sbin:/usr/bin"]}
+        for name, config in (
+            ("pause:3.2", {"Entrypoint": ["/pause"]}),
+            ("host:1", {"Cmd": ["/bin/sh"], **path_config}),
+        ):
+            image_name = name.partition(":")[0]
+            pack(
+                self._home / "rootfs" / image_name,
+                f"localhost/{name}",
+                self._home / "img" / f"{image_name}.tar",
+                config,
+            )
         self._script("up")
-        # All pods together would get no more of a busy machine than a single process of other tests.
+        # By default, all pods together would get only as much CPU as a single process of another test.
         self.run("bash", "-c", f"echo {_SHARES} > /sys/fs/cgroup/cpu/hkube/cpu.shares")
         self._know_names()
         self.run("./hybrid.sh", str(self._work), "raftchaos.io", folder=self._home)
 
     @property
     def pid(self) -> int:
-        """The first process of the cluster's namespaces."""
+        """The ID of the init process of the cluster's namespaces."""
         return int((self._work / "init.pid").read_text())
 
     def end(self) -> None:
-        """Ends all processes of the cluster."""
-        self._script("down", check=False)  # it cannot remove every empty folder
+        """Stop all processes of the cluster."""
+        self._script("down", check=False)  # The script cannot remove every empty directory.
         shutil.rmtree(self._home)
 
     def run(self, *words: str, given: str = "", folder: Path | None = None) -> str:
-        """A command within the cluster's namespaces; what it prints. Fails with what it says."""
-        done = subprocess.run(
+        """Run a command in the cluster's namespaces and return its output. Fail the test if the command fails."""
+        completed = subprocess.run(
             [self._home / "cluster.sh", self._work, "do", *words],
-            input=given, capture_output=True, text=True, timeout=600, check=False, cwd=folder or self.root,
-        )  # fmt: skip
-        assert done.returncode == 0, f"{' '.join(words)}\n{done.stdout}{done.stderr}"
-        return done.stdout
+            input=given,
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
+            cwd=folder or self.root,
+        )
+        assert completed.returncode == 0, f"{' '.join(words)}\n{completed.stdout}{completed.stderr}"
+        return completed.stdout
 
     def kubectl(self, *words: str, given: str = "") -> str:
-        """What kubectl prints."""
+        """Run kubectl and return its output."""
         return self.run("kubectl", *words, given=given)
 
     def answers(self, *words: str) -> bool:
-        """Whether kubectl gets an answer."""
+        """Return whether a kubectl command succeeds and prints something."""
         with contextlib.suppress(AssertionError):
             return bool(self.kubectl(*words))
         return False
 
     @property
     def audit(self) -> Path:
-        """What the API server was asked."""
+        """The audit log of the API server."""
         return self._work / "audit.log"
 
     def _know_names(self) -> None:
-        """Let the node find the voters and the operator by their names, as with DNS."""
-        known = {**_ADDRESSES, "raftchaos-operator.raftchaos.svc": _OPERATOR}
-        names = "".join(f"{address} {name}\n" for name, address in known.items())
-        (self.root / "hosts").write_text(f"127.0.0.1 localhost\n{names}")
+        """Add the voters and the operator to the node's /etc/hosts, in place of DNS."""
+        addresses = {**_ADDRESSES, "raftchaos-operator.raftchaos.svc": _OPERATOR}
+        host_lines = "".join(f"{address} {name}\n" for name, address in addresses.items())
+        (self.root / "hosts").write_text(f"127.0.0.1 localhost\n{host_lines}")
         self.run("mount", "--bind", str(self.root / "hosts"), "/etc/hosts")
 
     def restart(self, part: str) -> None:
-        """SIGKILL of a part of Kubernetes, such as `apiserver`, and start it again as it was."""
+        """Send SIGKILL to a Kubernetes component, such as `apiserver`, and restart it with the same arguments."""
         self.run("bash", "-c", _RESTART, part, folder=self._work)
 
     def read(self, *words: str) -> Json:
-        """What `kubectl get` finds."""
-        found: Json = json.loads(self.kubectl("get", *words, "-o", "json"))
-        return found
+        """Return the result of `kubectl get` as JSON."""
+        resource: Json = json.loads(self.kubectl("get", *words, "-o", "json"))
+        return resource
 
     def peer(self, *words: str, of: str = "raftchaos-0") -> str:
-        """A command of raftchaos in the pod of a peer."""
+        """Run a `raftchaos` command in the pod of a peer, and return its output."""
         return self.kubectl("-n", "raftchaos", "exec", of, "--", "raftchaos", *words)
 
     def install(self) -> None:
-        """Does what docs/kubernetes.md says, with the overlay `production`; returns when all pods are ready."""
+        """Install the `production` overlay by following docs/kubernetes.md, and wait until all pods are ready."""
         for number in range(VOTERS):
             self._volume(number)
         self._overlay()
         self._documents.write_text(yaml.safe_dump_all(shipped(self.root / "overlay")))
-        for _ in range(2):  # whoever pastes it again harms nothing
+        for _ in range(2):  # Running the commands a second time must be harmless.
             self._follow("Install")
         self.wait_ready()
 
     def wait_ready(self) -> None:
-        """Until all peers and operators are ready."""
+        """Wait until all peers and operators are ready."""
         for name in ("statefulset/raftchaos", "deployment/raftchaos-operator"):
             self.kubectl("-n", "raftchaos", "rollout", "status", name, "--timeout=2m")
         self.kubectl("-n", "raftchaos-nodes", "rollout", "status", "daemonset/raftchaos-node", "--timeout=2m")
 
     def remove(self) -> None:
-        """Does what the same page says at its end, without waiting for the end of namespaces: our group is served
-        by a server of its own here, and they wait for each that does not answer."""
+        """Uninstall raftchaos by following docs/kubernetes.md, without waiting for namespaces to be deleted.
+
+        A separate server serves the raftchaos.io group here, and the deletion of a namespace waits for every API server
+        that does not respond.
+        """
         self._follow("Remove it")
 
     def _follow(self, section: str) -> None:
-        """Runs the commands of a section of the guide, with what is fit for this server."""
+        """Run the commands in a section of the guide, adapted to this cluster."""
         text = GUIDE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
         commands = "\n".join(line.strip() for line in text.splitlines() if line.startswith("    "))
         commands = commands.replace(
@@ -183,7 +200,7 @@ class PodCluster:
         self.run("bash", "-e", given=commands)
 
     def _volume(self, number: int) -> None:
-        """Nobody makes volumes here, nor gives them to the peers' user."""
+        """Create a persistent volume owned by the peers' user, because this cluster has no provisioner."""
         folder = self.root / f"volume-{number}"
         folder.mkdir()
         os.chown(folder, USER, USER)
@@ -192,42 +209,53 @@ class PodCluster:
         self.kubectl("apply", "-f", "-", given=json.dumps(document))
 
     def _overlay(self) -> None:
-        """`production` with the mounts of this machine."""
+        """Write an overlay that adds this machine's mounts to `production`."""
         folder = self.root / "overlay"
         folder.mkdir()
         services = [_service(name, address) for name, address in _ADDRESSES.items()]
         (folder / "services.yaml").write_text(yaml.safe_dump_all(services))
         path = f"{sys.prefix}/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         env = [{"name": "PATH", "value": path}, {"name": "PYTHONPATH", "value": str(ROOT)}]
-        names = {**_ADDRESSES, "web.shop": SHOP, "api.stripe.com": PROVIDER}
-        aliases = [{"ip": address, "hostnames": [name]} for name, address in names.items()]
+        addresses = {**_ADDRESSES, "web.shop": SHOP, "api.stripe.com": PROVIDER}
+        aliases = [{"ip": address, "hostnames": [name]} for name, address in addresses.items()]
         patches: list[Json] = []
         for kind, container in _CONTAINERS.items():
-            mounts = [{"name": name, "mountPath": str(at), "readOnly": True} for name, at in MOUNTED.items()]
-            more = {"name": container, "env": env, "volumeMounts": mounts}
-            own = {"data": self.root / "node", "run": self.root / "run"} if kind == "DaemonSet" else {}
-            volumes = [{"name": name, "hostPath": {"path": str(at)}} for name, at in (MOUNTED | own).items()]
-            spec = {"hostAliases": aliases, "containers": [more], "volumes": volumes}
+            mounts = [
+                {"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in MOUNTED.items()
+            ]
+            container_patch = {"name": container, "env": env, "volumeMounts": mounts}
+            node_volumes = {"data": self.root / "node", "run": self.root / "run"} if kind == "DaemonSet" else {}
+            volumes = [
+                {"name": name, "hostPath": {"path": str(host_path)}}
+                for name, host_path in (MOUNTED | node_volumes).items()
+            ]
+            spec = {"hostAliases": aliases, "containers": [container_patch], "volumes": volumes}
             patch = {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "any"}}
             patch["spec"] = {"template": {"spec": spec}}
             patches.append({"target": {"kind": kind}, "patch": yaml.safe_dump(patch)})
-        fixed = [{"op": "add", "path": "/spec/clusterIP", "value": _OPERATOR}]
-        patches.append({"target": {"kind": "Service", "name": "raftchaos-operator"}, "patch": yaml.safe_dump(fixed)})
-        whole = {
+        cluster_ip_patch = [{"op": "add", "path": "/spec/clusterIP", "value": _OPERATOR}]
+        patches.append(
+            {"target": {"kind": "Service", "name": "raftchaos-operator"}, "patch": yaml.safe_dump(cluster_ip_patch)}
+        )
+        kustomization = {
             "resources": [os.path.relpath(DEPLOY / "production", folder), "services.yaml"],
             "images": [{"name": "raftchaos", "newName": "localhost/host", "newTag": "1"}],
             "patches": patches,
         }
-        (folder / "kustomization.yaml").write_text(yaml.safe_dump(whole))
+        (folder / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
 
     def _script(self, word: str, *, check: bool = True) -> None:
         subprocess.run([self._home / "cluster.sh", self._work, word], check=check, timeout=300, capture_output=True)
 
 
 def _service(name: str, address: str) -> Json:
-    """The name of one peer."""
+    """Return the service that gives one voter a fixed address."""
     pod = name.partition(".")[0]
     ports = [{"name": "api", "port": 7480}, {"name": "raft", "port": 7481}]
-    spec = {"clusterIP": address, "publishNotReadyAddresses": True, "ports": ports,
-            "selector": {"statefulset.kubernetes.io/pod-name": pod}}  # fmt: skip
+    spec = {
+        "clusterIP": address,
+        "publishNotReadyAddresses": True,
+        "ports": ports,
+        "selector": {"statefulset.kubernetes.io/pod-name": pod},
+    }
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": pod, "namespace": "raftchaos"}, "spec": spec}

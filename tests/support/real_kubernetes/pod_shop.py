@@ -1,4 +1,4 @@
-"""A shop in pods of the cluster, its clients, and the peer on its node."""
+"""A sample web service in the pods of a real cluster, with clients for it and for the peer on its node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _FINAL: Final = ("completed", "failed", "aborted", "cancelled", "halted", "rever
 
 
 class PodShop:
-    """Pods that serve on port 8080, in a namespace that allows faults."""
+    """Pods that serve HTTP on port 8080, in a namespace that allows faults."""
 
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
@@ -32,7 +32,7 @@ class PodShop:
         self._socket = _socket_of_the_nodes_peer(self._network.inode)
 
     def start(self) -> None:
-        """Start two pods `web` and their service; returns when they serve."""
+        """Start two `web` pods and their service, and wait until they respond."""
         metadata = {"name": NAMESPACE, "annotations": {"raftchaos.io/chaos": "enabled"}}
         self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
         self.serve("web", SHOP)
@@ -40,11 +40,11 @@ class PodShop:
         self.wait_served("web", 2)
 
     def apply(self, document: Json) -> None:
-        """Create or change a resource."""
+        """Create or update a resource."""
         self._cluster.kubectl("apply", "--validate=false", "-f", "-", given=json.dumps(document))
 
     def serve(self, app: str, address: str, port: int = 80) -> None:
-        """Create a service of this address for the pods with this label."""
+        """Create a service at `address` for the pods with the label `app`."""
         ports = [{"port": port, "targetPort": 8080}]
         service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": app, "namespace": NAMESPACE}}
         self.apply({**service, "spec": {"selector": {"app": app}, "ports": ports, "clusterIP": address}})
@@ -58,9 +58,11 @@ class PodShop:
         container: Json | None = None,
         **spec: Any,
     ) -> None:
-        """Create a Deployment of pods with the label app=NAME, which have a container `on-PORT` for each port, with
-        these fields in place of the usual ones."""
-        mounts = [{"name": name, "mountPath": str(at), "readOnly": True} for name, at in MOUNTED.items()]
+        """Create a Deployment whose pods have the label `app=<name>` and a container `on-<port>` for each port.
+
+        `container` and `spec` override fields of each container and of the pod spec.
+        """
+        mounts = [{"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in MOUNTED.items()]
         containers = [
             {
                 "name": f"on-{port}",
@@ -73,60 +75,65 @@ class PodShop:
             }
             for port in ports
         ]
-        volumes = [{"name": name, "hostPath": {"path": str(at)}} for name, at in MOUNTED.items()]
+        volumes = [{"name": name, "hostPath": {"path": str(host_path)}} for name, host_path in MOUNTED.items()]
         volumes.append({"name": "scratch", "emptyDir": {}})
-        whole = {"terminationGracePeriodSeconds": 1, "volumes": volumes, "containers": containers, **spec}
-        template = {"metadata": {"labels": {"app": name}}, "spec": whole}
-        wanted = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
+        pod_spec = {"terminationGracePeriodSeconds": 1, "volumes": volumes, "containers": containers, **spec}
+        template = {"metadata": {"labels": {"app": name}}, "spec": pod_spec}
+        deployment_spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
         metadata = {"name": name, "namespace": NAMESPACE}
-        self.apply({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": wanted})
+        self.apply({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": deployment_spec})
 
     def pods(self, app: str) -> dict[str, Json]:
-        """The pods with this label that are not about to end, by name."""
-        items = self._cluster.read("pods", "-n", NAMESPACE, "-l", f"app={app}")["items"]
-        return {one["metadata"]["name"]: one for one in items if "deletionTimestamp" not in one["metadata"]}
+        """Return the pods of an app that are not terminating, by name."""
+        pods = self._cluster.read("pods", "-n", NAMESPACE, "-l", f"app={app}")["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
 
     def served(self, app: str) -> dict[str, bool]:
-        """Whether each pod answers a client on the node, by name."""
+        """Return, by pod name, whether each pod of an app responds to a client on the node."""
         return {name: self.answers(pod) for name, pod in self.pods(app).items()}
 
     def answers(self, pod: Json, port: int = 8080) -> bool:
-        """Whether a pod runs, as Kubernetes knows, and answers a client on the node."""
+        """Return whether a pod is in the phase Running and responds to a client on the node."""
         try:
             return pod["status"]["phase"] == "Running" and self.ask(pod, port)[0] == 200
         except (OSError, KeyError, http.client.HTTPException):
             return False
 
     def ask(self, pod: Json, port: int = 8080) -> tuple[int, str]:
-        """What a pod answers a client on the node: status and text. Raises OSError and HTTPException."""
+        """Request a pod's page from the node, and return the status and the body.
+
+        Raises:
+            OSError: The connection failed.
+            HTTPException: The response is malformed.
+        """
         return places.inside(self._network, lambda: _get(pod["status"]["podIP"], port))
 
     def connected(self, pod: Json) -> http.client.HTTPConnection:
-        """An open connection to a pod, from a client on the node."""
+        """Return an open connection from the node to a pod."""
         connection = http.client.HTTPConnection(pod["status"]["podIP"], 8080, timeout=5)
         places.inside(self._network, connection.connect)
         return connection
 
     def wait_served(self, app: str, count: int) -> None:
-        """Until so many pods are there, and all of them answer."""
+        """Wait until an app has exactly `count` pods and all of them respond."""
         wait_until(lambda: list(self.served(app).values()) == [True] * count, 60, f"{count} pods {app} answer", 0.2)
 
     def restarts(self, app: str) -> int:
-        """How often containers of these pods were started again."""
+        """Return the total number of container restarts in the pods of an app."""
         statuses = [pod["status"].get("containerStatuses", []) for pod in self.pods(app).values()]
-        return sum(one["restartCount"] for each in statuses for one in each)
+        return sum(status["restartCount"] for pod_statuses in statuses for status in pod_statuses)
 
     def run(self, pod: Json, *words: str) -> str:
-        """What a command prints that runs in the network of a pod, with its files."""
+        """Run a command in a pod's network and mount namespaces, and return its output."""
         command = ["nsenter", "-t", str(_first(pod)), "-m", "-n", *words]
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
     def kill(self, pod: Json) -> None:
-        """SIGKILL of the first process of a pod."""
+        """Send SIGKILL to the init process of a pod's container."""
         os.kill(_first(pod), signal.SIGKILL)
 
     def group(self, pod: Json, controller: str) -> Path:
-        """The control group (v1) of the container of a pod."""
+        """Return the cgroup v1 directory of a pod's container."""
         lines = (line.split(":", 2) for line in Path(f"/proc/{_first(pod)}/cgroup").read_text().splitlines())
         path = next(path for _, controllers, path in lines if controller in controllers.split(","))
         return Path(f"/sys/fs/cgroup/{controller}{path}")
@@ -134,46 +141,54 @@ class PodShop:
     # ---- the peer on the node
 
     def peer(self, method: str, path: str, body: Any = None) -> Any:
-        """One request to the peer's API; the answer. Raises ApiError and OSError."""
+        """Send one request to the API of the node's peer, and return the body of the response.
+
+        Raises:
+            ApiError: The status is 400 or above.
+            OSError: The connection failed.
+        """
         connection = BlockingConnection(HttpEndpoint(_PEER, unix_socket=self._socket), timeout=10)
         with contextlib.closing(connection):
             payload = None if body is None else json.dumps(body)
             connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
-            answer = connection.getresponse()
-            data = answer.read()
-            value = json.loads(data) if "json" in answer.getheader("Content-Type", "") else data.decode()
-            if answer.status >= 400:
-                raise ApiError(answer.status, value)
-            return value
+            response = connection.getresponse()
+            data = response.read()
+            response_body = json.loads(data) if "json" in response.getheader("Content-Type", "") else data.decode()
+            if response.status >= 400:
+                raise ApiError(response.status, response_body)
+            return response_body
 
     def submit(self, *steps: Json, **spec: Any) -> str:
-        """Submit an experiment; its id."""
+        """Submit an experiment and return the task's ID."""
         return str(self.peer("POST", "/api/v1/tasks", {"document": document(steps, **spec)})["id"])
 
     def task(self, task: str) -> Json:
-        """A task as it is now."""
-        found: Json = self.peer("GET", f"/api/v1/tasks/{task}")
-        return found
+        """Return the current state of a task."""
+        view: Json = self.peer("GET", f"/api/v1/tasks/{task}")
+        return view
 
     def wait_on(self, task: str) -> str:
-        """Wait until the faults of a task's first step are on; its pods."""
+        """Wait until the faults of a task's first step are active, and return its pods, separated by spaces."""
 
-        def on() -> bool:
+        def is_active() -> bool:
             view = self.task(task)
             assert view["status"] not in _FINAL, view
             return any(run["status"] == "active" for run in view["steps"][0]["runs"])
 
-        wait_until(on, 30, "the fault is on", 0.1)
+        wait_until(is_active, 30, "the fault is on", 0.1)
         return " ".join(self.task(task)["steps"][0]["pods"])
 
     def end(self, task: str) -> Json:
-        """Cancel a task unless it has ended; what came of it."""
+        """Cancel a task unless it has ended, and return its final state."""
         if self.task(task)["status"] not in _FINAL:
             self.peer("POST", f"/api/v1/tasks/{task}/cancel", {})
         return self.wait_ended(task)
 
     def begin(self, step: Json, **spec: Any) -> str:
-        """Submit an experiment of one step; its id once the fault is on. A busy machine may be too slow for one try."""
+        """Submit a single-step experiment, and return the task's ID once its fault is active.
+
+        The experiment is submitted again if a busy machine is too slow to inject the fault.
+        """
         for _ in range(10):
             task = self.submit(step, **spec)
             try:
@@ -186,18 +201,18 @@ class PodShop:
         raise AssertionError(f"{step} does not begin")
 
     def wait_ended(self, task: str, seconds: float = 60) -> Json:
-        """What came of a task, once it has ended."""
+        """Wait until a task has ended, and return it."""
 
-        def ended() -> Json | None:
+        def task_if_ended() -> Json | None:
             view = self.task(task)
             return view if view["status"] in _FINAL else None
 
-        found: Json = wait_until(ended, seconds, f"{task} ended", 0.1)
-        return found
+        ended_task: Json = wait_until(task_if_ended, seconds, f"{task} ended", 0.1)
+        return ended_task
 
 
 def document(steps: Sequence[Json], **spec: Any) -> Json:
-    """An experiment on one pod `web`, unless it says others."""
+    """Return an experiment that targets one `web` pod, unless `spec` names other targets."""
     if not any("target" in key for key in spec):
         spec["targetPods"] = {"selector": {"app": "web"}}
     metadata = {"name": "pods", "namespace": NAMESPACE}
@@ -214,22 +229,28 @@ def _get(address: str, port: int) -> tuple[int, str]:
 
 
 def _socket_of_the_nodes_peer(network: int) -> Path:
-    """The socket of the peer of the DaemonSet, by which its user needs no token. Other clusters may run beside this."""
-    for each in Path("/proc").glob("[0-9]*"):
+    """Return the Unix socket of the DaemonSet's peer, through which its user needs no token.
+
+    Other clusters may be running, so the peer is identified by the inode of its network namespace.
+    """
+    for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            if b"\0kubernetes-node=" in (each / "cmdline").read_bytes() and (each / "ns/net").stat().st_ino == network:
-                return next((each / "root" / "run" / "raftchaos").glob("*-*.sock"))
+            if (
+                b"\0kubernetes-node=" in (process / "cmdline").read_bytes()
+                and (process / "ns/net").stat().st_ino == network
+            ):
+                return next((process / "root" / "run" / "raftchaos").glob("*-*.sock"))
     raise AssertionError("found no peer on the node")
 
 
 def _first(pod: Json) -> int:
-    """The first process of the container of a pod."""
+    """Return the ID of the init process of a pod's container."""
     uid = pod["metadata"]["uid"]
-    return first_of(int(one.name) for one in Path("/proc").glob("[0-9]*") if _is_app(one, uid))
+    return first_of(int(process.name) for process in Path("/proc").glob("[0-9]*") if _is_app(process, uid))
 
 
 def _is_app(process: Path, uid: str) -> bool:
-    """Whether it is a process of this pod, and not the one that holds its network."""
+    """Return whether a process belongs to the pod with this UID and is not its pause container."""
     with contextlib.suppress(OSError):
         return uid in (process / "cgroup").read_text() and (process / "comm").read_text() != "pause\n"
     return False

@@ -1,4 +1,7 @@
-"""Finds every bound in a schema, and makes two documents for each: one that just keeps it, and one that does not."""
+"""Generate boundary-value test cases from the schema of a CRD.
+
+Each bound in the schema yields two specs: one that barely satisfies it, and one that violates it.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ _least: dict[str, Json] = {
     "steps[].search": {"parameter": "latencyMs", "from": 5, "to": 7},
     "steps[].ramp": {"parameter": "latencyMs", "from": 5, "to": 7},
 }
-"""The smallest part at each place; where nothing is said, that with all required fields, which is added."""
+"""The smallest valid object at each path. For other paths, an object with the required fields is added on use."""
 _INSTEAD: Final = {"steps[].faults": "scenario"}
-"""What must go where another field comes."""
+"""For a field's path, the sibling field that must be removed when the field is set."""
 
 
 class Case(NamedTuple):
-    """A bound: two specs that differ in nothing but the value at `place`."""
+    """A valid and an invalid spec that differ only in the value at the path `place`."""
 
     place: str
     good: Json
@@ -32,20 +35,24 @@ class Case(NamedTuple):
 
 
 def cases(schema: Json, place: str = "") -> Iterator[Case]:
-    """One for each bound within the schema of an object."""
-    for name, inner in schema["properties"].items():
+    """Yield a case for each bound in the schema of an object."""
+    for name, field_schema in schema["properties"].items():
         path = f"{place}.{name}".lstrip(".")
-        item, at = (inner["items"], f"{path}[]") if "items" in inner else (inner, path)
-        if "properties" in item:
-            needed = {field: _some(item["properties"][field]) for field in item.get("required", [])}
-            _least.setdefault(at, needed)
-        for good, bad in [*_edges(inner), *_lengths(inner, at)]:
+        item_schema, item_path = (
+            (field_schema["items"], f"{path}[]") if "items" in field_schema else (field_schema, path)
+        )
+        if "properties" in item_schema:
+            required_fields = {
+                field: _some(item_schema["properties"][field]) for field in item_schema.get("required", [])
+            }
+            _least.setdefault(item_path, required_fields)
+        for good, bad in [*_edges(field_schema), *_lengths(field_schema, item_path)]:
             yield Case(path, _spec(path, good), _spec(path, bad))
-        if "properties" in item:
-            yield from cases(item, at)
-        elif "items" in inner and "type" in item:
-            for good, bad in _edges(item):
-                yield Case(at, _spec(path, [good]), _spec(path, [bad]))
+        if "properties" in item_schema:
+            yield from cases(item_schema, item_path)
+        elif "items" in field_schema and "type" in item_schema:
+            for good, bad in _edges(item_schema):
+                yield Case(item_path, _spec(path, [good]), _spec(path, [bad]))
 
 
 def _some(schema: Json) -> Any:
@@ -53,14 +60,15 @@ def _some(schema: Json) -> Any:
 
 
 def _edges(schema: Json) -> Iterator[tuple[Any, Any]]:
-    whole = schema.get("type") == "integer"
-    for bound, way in (("minimum", -1), ("maximum", 1)):
+    """Yield a valid and an invalid value for each constraint of a schema."""
+    is_integer = schema.get("type") == "integer"
+    for bound, direction in (("minimum", -1), ("maximum", 1)):
         if bound in schema:
-            edge = schema[bound]
+            limit = schema[bound]
             if schema.get(f"exclusive{bound.capitalize()}"):
-                yield edge - way * 0.001, edge
+                yield limit - direction * 0.001, limit
             else:
-                yield edge, edge + way if whole else math.nextafter(edge, way * math.inf)
+                yield limit, limit + direction if is_integer else math.nextafter(limit, direction * math.inf)
     if "enum" in schema:
         yield schema["enum"][-1], "nonsense"
     if schema.get("type") == "string" and "maxLength" in schema:
@@ -72,17 +80,22 @@ def _edges(schema: Json) -> Iterator[tuple[Any, Any]]:
     if schema.get("type") in ("boolean", "integer", "number"):
         yield schema.get("maximum", schema.get("default", 1)), "text"
     if schema.get("x-kubernetes-list-type") == "set":
-        one = schema["items"].get("enum", ["a"])[0]
-        yield [one], [one, one]
+        element = schema["items"].get("enum", ["a"])[0]
+        yield [element], [element, element]
 
 
 def _lengths(schema: Json, place: str) -> Iterator[tuple[Any, Any]]:
-    """Lists with as many items as may be, and one more or less; each item has a name of its own."""
+    """Yield lists of the longest and shortest valid lengths, each with one that is an item too long or short.
+
+    Every item has a unique name.
+    """
 
     def items(count: int) -> list[Any]:
-        whole = copy.deepcopy([_least.get(place, "")] * count)
-        return [{**item, **({"name": f"a{at}"} if "name" in item else {})} if item else f"a{at}"
-                for at, item in enumerate(whole)]  # fmt: skip
+        templates = copy.deepcopy([_least.get(place, "")] * count)
+        return [
+            {**item, **({"name": f"a{index}"} if "name" in item else {})} if item else f"a{index}"
+            for index, item in enumerate(templates)
+        ]
 
     if "enum" in schema.get("items", {}):
         return
@@ -93,17 +106,18 @@ def _lengths(schema: Json, place: str) -> Iterator[tuple[Any, Any]]:
 
 
 def _spec(path: str, value: Any) -> Json:
-    """A spec with this value at a place, and around it as little as can be."""
+    """Return the smallest spec that has `value` at `path`."""
     spec = copy.deepcopy(_least[""])
-    at, here = "", spec
-    *parents, last = path.split(".")
+    parent_path = ""
+    container = spec
+    *parents, field = path.split(".")
     for parent in parents:
-        at = f"{at}.{parent}".lstrip(".")
-        inner = copy.deepcopy(_least[at])
+        parent_path = f"{parent_path}.{parent}".lstrip(".")
+        child = copy.deepcopy(_least[parent_path])
         name = parent.removesuffix("[]")
-        here[name] = [inner] if parent.endswith("[]") else inner
-        here.pop(_INSTEAD.get(at.removesuffix("[]"), ""), None)
-        here = inner
-    here.pop(_INSTEAD.get(path, ""), None)
-    here[last] = value
+        container[name] = [child] if parent.endswith("[]") else child
+        container.pop(_INSTEAD.get(parent_path.removesuffix("[]"), ""), None)
+        container = child
+    container.pop(_INSTEAD.get(path, ""), None)
+    container[field] = value
     return spec

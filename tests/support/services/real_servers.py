@@ -1,4 +1,7 @@
-"""Servers that people have, each on a free port and in a folder of its own, and clients that keep their connections."""
+"""Real nginx, Redis, PostgreSQL and MariaDB servers for tests, and clients with persistent connections.
+
+Each server has its own port and directory. A test is skipped if its server is not installed.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from tests.support.processes.cluster_driver import wait_until
 
 @contextlib.contextmanager
 def running(folder: Path, port: int, *command: str) -> Iterator[str]:
-    """A server while the test needs it, and its address."""
+    """Run a server for the duration of the block, and yield its address once it listens on `port`."""
     program = shutil.which(command[0])
     if program is None:
         pytest.skip(f"needs {command[0]}")
@@ -38,14 +41,14 @@ def running(folder: Path, port: int, *command: str) -> Iterator[str]:
 
 
 def reachable(port: int) -> bool:
-    """Whether a connection to this port of this machine is accepted. Raises OSError if not."""
+    """Return True if a loopback port accepts a connection, and raise `OSError` otherwise."""
     with socket.create_connection(("127.0.0.1", port), 5):
         return True
 
 
 @contextlib.contextmanager
 def nginx(folder: Path, port: int, http: str) -> Iterator[str]:
-    """One with these lines in its block `http`."""
+    """Run nginx with the given directives in its `http` block, and yield its address."""
     (folder / "nginx.conf").write_text(f"""
         daemon off; master_process off; pid {folder}/pid; error_log stderr;
         events {{}}
@@ -60,7 +63,7 @@ def nginx(folder: Path, port: int, http: str) -> Iterator[str]:
 
 @contextlib.contextmanager
 def redis(folder: Path) -> Iterator[int]:
-    """The port of a Redis that keeps nothing."""
+    """Run Redis without persistence, and yield its port."""
     port = free_port()
     with running(folder, port, "redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""):
         yield port
@@ -68,28 +71,48 @@ def redis(folder: Path) -> Iterator[int]:
 
 @contextlib.contextmanager
 def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] = ()) -> Iterator[int]:
-    """The port of a PostgreSQL that trusts everybody on this machine, a free one if none is given; it refuses to run as
-    root. `logins` are lines of pg_hba.conf that come first; with a certificate and its key it offers `tls`."""
-    programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
-    if not programs:
+    """Run a PostgreSQL server that trusts all local clients, and yield its port.
+
+    PostgreSQL refuses to run as root, so root runs it as the user `postgres`.
+
+    Args:
+        port: The port to listen on. The default is a free one.
+        logins: Lines to put at the top of pg_hba.conf.
+        tls: A certificate and its key, if the server should offer TLS.
+    """
+    bin_directories = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
+    if not bin_directories:
         pytest.skip("needs postgresql")
-    user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] if os.getuid() == 0 else []
-    port, folder = port or free_port(), Path(tempfile.mkdtemp(prefix="raftchaos-postgres-"))
-    if user:
+    switch_user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] if os.getuid() == 0 else []
+    port = port or free_port()
+    folder = Path(tempfile.mkdtemp(prefix="raftchaos-postgres-"))
+    if switch_user:
         shutil.chown(folder, "postgres", "postgres")
-    data = ["-D", str(folder / "data")]
+    data_option = ["-D", str(folder / "data")]
     try:
-        made = [*user, str(programs[-1] / "initdb"), *data, "--username=shop", "--auth=trust", "--no-sync"]
-        subprocess.run(made, cwd=folder, check=True, capture_output=True)
-        where = [f"--port={port}", "--listen_addresses=127.0.0.1", f"--unix_socket_directories={folder}", "--fsync=off"]
+        initdb_command = [
+            *switch_user,
+            str(bin_directories[-1] / "initdb"),
+            *data_option,
+            "--username=shop",
+            "--auth=trust",
+            "--no-sync",
+        ]
+        subprocess.run(initdb_command, cwd=folder, check=True, capture_output=True)
+        options = [
+            f"--port={port}",
+            "--listen_addresses=127.0.0.1",
+            f"--unix_socket_directories={folder}",
+            "--fsync=off",
+        ]
         rules = folder / "data" / "pg_hba.conf"
         rules.write_text(f"{logins}\n{rules.read_text()}")
         for name, file in zip(("server.crt", "server.key"), tls, strict=False):
             copy = Path(shutil.copy(file, folder / "data" / name))
             copy.chmod(0o600)
             os.chown(copy, rules.stat().st_uid, rules.stat().st_gid)
-        where.append(f"--ssl={'on' if tls else 'off'}")
-        with running(folder, port, *user, str(programs[-1] / "postgres"), *data, *where):
+        options.append(f"--ssl={'on' if tls else 'off'}")
+        with running(folder, port, *switch_user, str(bin_directories[-1] / "postgres"), *data_option, *options):
             yield port
     finally:
         shutil.rmtree(folder)
@@ -97,33 +120,41 @@ def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] =
 
 @contextlib.contextmanager
 def mariadb(folder: Path) -> Iterator[int]:
-    """The port of a MariaDB whose user root needs no password."""
-    port, data = free_port(), folder / "mariadb"
+    """Run a MariaDB server whose root user needs no password, and yield its port."""
+    port = free_port()
+    data = folder / "mariadb"
     user = f"--user={getpass.getuser()}"
-    made = [
+    install_command = [
         "mariadb-install-db",
         "--no-defaults",
         f"--datadir={data}",
         user,
         "--auth-root-authentication-method=normal",
     ]
-    if shutil.which(made[0]) is None:
+    if shutil.which(install_command[0]) is None:
         pytest.skip("needs mariadb-server-core")
-    subprocess.run([*made, "--skip-test-db"], check=True, capture_output=True)
-    where = [f"--datadir={data}", user, f"--port={port}", "--bind-address=127.0.0.1", f"--socket={folder}/mariadb.sock"]
-    with running(folder, port, "mariadbd", "--no-defaults", *where, "--innodb-flush-log-at-trx-commit=0"):
+    subprocess.run([*install_command, "--skip-test-db"], check=True, capture_output=True)
+    options = [
+        f"--datadir={data}",
+        user,
+        f"--port={port}",
+        "--bind-address=127.0.0.1",
+        f"--socket={folder}/mariadb.sock",
+    ]
+    with running(folder, port, "mariadbd", "--no-defaults", *options, "--innodb-flush-log-at-trx-commit=0"):
         yield port
 
 
 class Kept(ABC):
-    """A connection that is kept, as in a pool: it is made anew only after it has failed once."""
+    """A client that keeps its connection like a pool does, and reconnects only after a failure."""
 
     def __init__(self, port: int, timeout: float) -> None:
-        self._port, self._timeout = port, timeout
+        self._port = port
+        self._timeout = timeout
         self._socket: socket.socket | None = None
 
     def ask(self) -> None:
-        """One exchange with the server. Raises OSError."""
+        """Perform one exchange with the server. Raise `OSError` if it fails."""
         try:
             if self._socket is None:
                 self._socket = socket.create_connection(("127.0.0.1", self._port), self._timeout)
@@ -139,15 +170,15 @@ class Kept(ABC):
             self._socket = None
 
     def _greet(self, server: socket.socket) -> None:  # noqa: B027 - not every protocol has a greeting
-        """What a new connection begins with."""
+        """Perform the handshake of a new connection."""
 
     @abstractmethod
     def _exchange(self, server: socket.socket) -> None:
-        """Sends one question and reads its answer. Raises OSError."""
+        """Send one request and read its response. Raise `OSError` if that fails."""
 
 
 class Redis(Kept):
-    """Counts visits."""
+    """A Redis client that increments the counter `visits`."""
 
     def _exchange(self, server: socket.socket) -> None:
         server.sendall(b"*2\r\n$4\r\nINCR\r\n$6\r\nvisits\r\n")
@@ -155,11 +186,11 @@ class Redis(Kept):
 
 
 class Postgres(Kept):
-    """Wants to write."""
+    """A PostgreSQL client that sends a statement which needs write access."""
 
     def _greet(self, server: socket.socket) -> None:
-        names = b"user\0shop\0database\0postgres\0\0"
-        server.sendall(struct.pack(">ii", 8 + len(names), 196608) + names)
+        startup_parameters = b"user\0shop\0database\0postgres\0\0"
+        server.sendall(struct.pack(">ii", 8 + len(startup_parameters), 196608) + startup_parameters)
         _expect(server, _READY)
 
     def _exchange(self, server: socket.socket) -> None:
@@ -174,7 +205,7 @@ _READY = b"Z\0\0\0\5I"
 def _expect(server: socket.socket, end: bytes) -> None:
     data = b""
     while not data.endswith(end):
-        more = server.recv(4096)
-        if not more:
+        chunk = server.recv(4096)
+        if not chunk:
             raise ConnectionError("the server has ended the connection")
-        data += more
+        data += chunk

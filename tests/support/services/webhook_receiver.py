@@ -1,4 +1,4 @@
-"""A receiver of notices: what a webhook's owner would run."""
+"""An HTTP server that receives webhook notifications and verifies their signatures."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ KEY = "0123456789abcdef0123456789abcdef"
 
 
 class Hook:
-    """Receives notices; `before` is called with each before it is answered."""
+    """A webhook endpoint. It calls `before` for each notification, and responds with the status that it returns."""
 
     def __init__(self) -> None:
         self.got: queue.Queue[tuple[dict[str, str], bytes]] = queue.Queue()
         self.before: Callable[[], int] = lambda: 200
-        hook = self
+        receiver = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
-                hook.got.put((dict(self.headers), body))
-                self.send_response(hook.before())
+                receiver.got.put((dict(self.headers), body))
+                self.send_response(receiver.before())
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:
-                """Says nothing."""
+                """Suppress the access log."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self._server.server_address[1]}/hook"
@@ -39,11 +39,12 @@ class Hook:
         self._thread.start()
 
     def next(self, seconds: float = 30) -> tuple[dict[str, str], dict[str, Any]]:
+        """Wait for the next notification, verify its signature if it has one, and return its headers and body."""
         headers, body = self.got.get(timeout=seconds)
         if "Raftchaos-Signature" in headers:
             parts = dict(part.split("=", 1) for part in headers["Raftchaos-Signature"].split(","))
-            wanted = hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
-            assert parts["v1"] == wanted
+            expected_signature = hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
+            assert parts["v1"] == expected_signature
         return headers, json.loads(body)
 
     def close(self) -> None:
@@ -53,6 +54,7 @@ class Hook:
 
 
 def private(path: Path, text: str) -> str:
+    """Create a file that only its owner can read, and return its path."""
     path.touch(mode=0o600)
     path.write_text(text)
     return str(path)
