@@ -52,12 +52,12 @@ class Browser:
         async with asyncio.timeout(60):
             while True:
                 message = await self._socket.receive_json()
-                self._hear(message)
+                self._record_errors(message)
                 if message.get("id") == self._last:
                     assert "error" not in message, message
                     return message["result"]
 
-    def _hear(self, message: dict[str, Any]) -> None:
+    def _record_errors(self, message: dict[str, Any]) -> None:
         method = message.get("method")
         parameters = message.get("params", {})
         is_error = method in ("Log.entryAdded", "Runtime.exceptionThrown")

@@ -1,4 +1,4 @@
-"""What happens while Prometheus looks: every kind of thing that a dashboard shows, in a minute or two."""
+"""The scenario that Prometheus scrapes: every kind of event that a dashboard shows, within a minute or two."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ echo '{{"touched": 1}}'
 
 @dataclass
 class Story:
-    """What was done, for the facts to look back at."""
+    """A record of what the scenario did, against which the panels are checked."""
 
     start: float
     end: float = 0.0

@@ -1,4 +1,4 @@
-"""Everything that a torture needs, set up, and taken down whatever happens."""
+"""Set up the machines and services of a torture test, and tear them down whatever happens."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Plays an entry of the table with real processes, in namespaces of its own for the network and for processes.
+"""Run an entry of the verdict table with real processes, in its own network and PID namespaces.
 
-`play` starts this module as the first process there: when it ends, however it does, all others end with it.
+`play` starts this module as the init process of those namespaces, so all other processes exit when it does.
 """
 
 from __future__ import annotations
