@@ -18,7 +18,10 @@ from raftchaos.identity.local import forget_socket
 from raftchaos.subprocesses.launch import answers, free_port
 from tests.support.processes.cluster_driver import wait_until
 
-DOCUMENTED_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485", "8080", "9000", "9001", "9101")
+_PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")
+_SERVICE_PORTS = ("8080", "9000", "9001", "9101")
+_STORE_AND_PROXY_PORTS = ("5432", "15432", "6379", "16379", "7000", "17000", "9092", "19092")
+DOCUMENTED_PORTS = _PEER_PORTS + _SERVICE_PORTS + _STORE_AND_PROXY_PORTS
 LONG_RUNNING_COMMANDS = (
     "raftchaos demo --shop ",
     "raftchaos peer ",

@@ -17,7 +17,6 @@ from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import Sampler
 from tests.support.terminal import (
-    DOCUMENTED_PORTS,
     LONG_RUNNING_COMMANDS,
     UserTerminal,
     start_and_wait,
@@ -25,8 +24,6 @@ from tests.support.terminal import (
 )
 
 __all__ = ["terminal"]  # a fixture
-
-DOCUMENTED_PORTS += ("5432", "15432", "6379", "16379", "7000", "17000", "9092", "19092")
 
 
 @pytest.mark.timeout(200)
