@@ -142,7 +142,8 @@ def experiments(documents: Sequence[Document]) -> list[Document]:
 def documents_used(orchestration: Document, documents: Sequence[Document]) -> list[Document]:
     """The documents that the steps of an orchestration name, and those that these name."""
     spec = _inner(orchestration.data, "spec")
-    scenarios, inner = {step.get("scenario") for _, step in entries(spec, "steps")}, names_in(spec)
+    scenarios = {step.get("scenario") for _, step in entries(spec, "steps")}
+    inner = names_in(spec)
     named = [one for one in documents if one.name in (scenarios if one.kind == "ChaosScenario" else inner)]
     more = [other for one in named if one.kind == "ChaosOrchestration" for other in documents_used(one, documents)]
     return list({id(one): one for one in [*named, *more]}.values())
@@ -213,10 +214,8 @@ def _orchestration(
     _check_searches(document, resolved, problems)
     _check_rollout(document, resolved, problems)
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
-        found, expected = (
-            f"replacements, and {resolved.mode}",
-            "another mode: here any node may take the rest of a step",
-        )
+        found = f"replacements, and {resolved.mode}"
+        expected = "another mode: here any node may take the rest of a step"
         problems.add(document.origin, (*whole.path, "retarget"), found, FieldConflict(expected))
     check_conditions(whole, _inner(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probes)]):
@@ -287,12 +286,14 @@ def _check_searches(document: Document, resolved: ResolvedOrchestration, problem
     if resolved.steps_in_parallel and any(
         step.get("search") or step.get("ramp") for _, step in entries(_inner(document.data, "spec"), "steps")
     ):
-        found, expected = "true, and a step with search or ramp", "false: its strengths are tried one after another"
+        found = "true, and a step with search or ramp"
+        expected = "false: its strengths are tried one after another"
         problems.add(document.origin, (*path, "stepsInParallel"), found, FieldConflict(expected))
     if not any(step.stage is not None for step in resolved.steps):
         return
     if resolved.mode is not CoordinationMode.PARALLEL:
-        found, expected = f"{resolved.mode}, and a step that searches", "parallel: all targets get the same strength"
+        found = f"{resolved.mode}, and a step that searches"
+        expected = "parallel: all targets get the same strength"
         problems.add(document.origin, (*path, "coordinationMode"), found, FieldConflict(expected))
     if not any(Phase.CHAOS in probe.during for probe in resolved.steady_state):
         found = "a step that searches, and no probe that detects when the service breaks"

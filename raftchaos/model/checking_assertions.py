@@ -27,20 +27,25 @@ def check_assertion(use: Use, one: ResolvedAssertion, wanted: ResolvedOrchestrat
     if SUBJECTS[one.claim] != "probe":
         return
     probe = next((probe for probe in wanted.steady_state if probe.name == one.of and probe.name in names), None)
-    field, found, expected = "probe", "", ""
+    field = "probe"
+    found = ""
+    expected = ""
     if probe is None:
         violation = UnknownReference(tuple(names), "" if names else "a steadyState")
         use.problems.add(use.origin, (*use.path, field), shown(one.of), violation, word=one.of)
         return
     if one.claim is Claim.DETECTS and probe.type in _JUDGED:
-        found, expected = f"a probe of the type {probe.type}", "one that is asked, such as alert or http"
+        found = f"a probe of the type {probe.type}"
+        expected = "one that is asked, such as alert or http"
     elif one.claim is Claim.DETECTS and Phase.CHAOS in probe.during:
         found = "a probe that aborts the task when it detects a fault"
         expected = "`during: [before, after]` or `during: [before]` in this probe"
     elif one.claim is Claim.RECOVERS and Phase.AFTER not in probe.during:
-        found, expected = "a probe that need not hold after the faults", "`after` in the `during` of this probe"
+        found = "a probe that need not hold after the faults"
+        expected = "`after` in the `during` of this probe"
     elif one.claim is Claim.RECOVERS and one.bound > wanted.recover_within_seconds:
-        field, expected = str(one.claim), f"at most recoverWithinSeconds, which is {wanted.recover_within_seconds:g}"
+        field = str(one.claim)
+        expected = f"at most recoverWithinSeconds, which is {wanted.recover_within_seconds:g}"
         found = f"{one.bound:g}"
     if found:
         use.problems.add(use.origin, (*use.path, field), found, FieldConflict(expected))

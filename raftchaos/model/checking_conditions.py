@@ -22,7 +22,8 @@ def with_conditions(
     steps: Sequence[Step], faults: Sequence[list[Strength]]
 ) -> Iterator[tuple[Alternative, list[Strength], Condition | None]]:
     """Each step with its strengths and its condition; after it that of its `else`."""
-    found, index = iter(faults), 0
+    found = iter(faults)
+    index = 0
     for step in steps:
         when = None if step.when is None else Condition(index, step.when, wait_seconds=step.wait_seconds)
         yield step, (mine := next(found)), when

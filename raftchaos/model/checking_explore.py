@@ -38,7 +38,8 @@ _ROOM: Final = limits.CONTROL_FRAME * 3 // 4  # each proxy is told the whole sea
 def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration) -> ResolvedOrchestration | None:
     """An orchestration that has no steps yet with the search of its spec, whose path `use` has. None if there is a
     problem."""
-    said, before = spec.explore, len(use.problems.found)
+    said = spec.explore
+    before = len(use.problems.found)
     assert said is not None, "only a search has no steps"
     for path, found, expected in _beside(spec):
         use.tell((*use.path, *path), found, FieldConflict(expected))
@@ -126,7 +127,8 @@ def _one_by_one(
 
 def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
     """What a document says that a search cannot do: where, what was found, and what is expected."""
-    nodes, safety = spec.target_nodes, spec.safety
+    nodes = spec.target_nodes
+    safety = spec.safety
     rules: tuple[tuple[object, Path, str, str], ...] = (
         (spec.target_pods, ("targetPods",), "pods", "nodes, whose proxies stand before the pods"),
         (spec.target_services, ("targetServices",), "services", "nodes, whose proxies stand before the services"),
@@ -200,7 +202,8 @@ def _check_proxies(use: Use, said: Explore) -> None:
 
 def _candidates(use: Use, said: Explore) -> tuple[Candidate, ...]:
     """Proxy by proxy, each kind of fault."""
-    kinds, path = said.faults or DEFAULT_FAULTS, (*use.path, "faults")
+    kinds = said.faults or DEFAULT_FAULTS
+    path = (*use.path, "faults")
     written = [{"type": kind.type, "parameters": kind.parameters} for kind in kinds]
     faults = scenario_faults(Use(use.origin, path, use.problems), written)
     if faults is None:
@@ -285,7 +288,8 @@ def _of_the_others(
 ) -> tuple[ResolvedProbe, ...]:
     """The probes, with one of the entry's traffic if they have none. Requests that take part are meant to fail, so what
     counts them holds only before and after the search. If all take part, there are no others to watch meanwhile."""
-    found, guarded = [], False
+    found = []
+    guarded = False
     for probe in probes:
         sees = _sees_participants(probe.type, probe.parameters, probe.expect, exploration)
         guarded |= probe.type == traffic.PROBE.type and not sees

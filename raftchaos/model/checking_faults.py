@@ -52,7 +52,8 @@ def scenario_faults(use: Use, faults: Sequence[object], *, in_pods: bool = False
         if not isinstance(fault, Mapping) or not isinstance(fault.get("type"), str):
             continue  # told by the check of the document's form
         path = (*use.path, index)
-        type_, parameters = fault["type"], fault.get("parameters", {})
+        type_ = fault["type"]
+        parameters = fault.get("parameters", {})
         if type_ not in FAULTS:
             use.problems.add(
                 use.origin,
@@ -77,7 +78,9 @@ def scenario_faults(use: Use, faults: Sequence[object], *, in_pods: bool = False
 
 def step_faults(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
     """The faults of a step with complete parameters, `use.path` being that of the step. None if there is a problem."""
-    name, inline, parameters = step.get("scenario"), step.get("faults"), step.get("parameters", {})
+    name = step.get("scenario")
+    inline = step.get("faults")
+    parameters = step.get("parameters", {})
     if not (isinstance(inline, list) or (isinstance(name, str) and name)) or not isinstance(parameters, Mapping):
         return None  # told by the check of the document's form
     path = (*use.path, "parameters")

@@ -48,7 +48,8 @@ def names_in(spec: Mapping[str, Any]) -> set[str]:
 def inner_steps(use: Use, step: Mapping[str, Any], inners: Inners) -> list[Strength] | None:
     """The steps of another orchestration in the place of one, `use.path` being that of the step. None if there is a
     problem."""
-    name, path = step["orchestration"], (*use.path, "orchestration")
+    name = step["orchestration"]
+    path = (*use.path, "orchestration")
     if more := [word for word in step if word not in _BESIDE]:
         use.problems.add(
             use.origin, use.path, ", ".join(more), FieldConflict("nothing beside orchestration but name, when and else")

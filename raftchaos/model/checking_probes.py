@@ -32,7 +32,8 @@ def probe_says(use: Use, probe: Mapping[str, Any]) -> Said | None:
     said: dict[str, Mapping[str, Any]] = {}
     before = len(use.problems.found)
     for part, kind in (("parameters", declared(type_).parameters), ("expect", declared(type_).expect)):
-        written, path = probe.get(part, {}), (*use.path, part)
+        written = probe.get(part, {})
+        path = (*use.path, part)
         if not isinstance(written, Mapping):
             return None
         message = "body" if part == "parameters" else None
@@ -93,7 +94,8 @@ def shortest_stage(probe: ResolvedProbe) -> float:
 def check_thresholds(use: Use, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float) -> None:
     """Notes what a probe could never tell: an answer slower than its timeout, a step that ends before
     anybody knows what came of it, a recovery that takes longer than it may."""
-    below, timeout = probe.expect.get("belowMs"), probe.timeout_seconds
+    below = probe.expect.get("belowMs")
+    timeout = probe.timeout_seconds
     if below is not None and below > 1000 * timeout:
         found = f"{below:g}, and an answer that is waited for {1000 * timeout:g} ms"
         use.problems.add(

@@ -181,7 +181,8 @@ def _section(fault: FaultType, meaning: Callable[[str], tuple[str, str]], told: 
     own = [field for field in fields_of(fault.parameters) if field.word not in SHARED]
     lines += ["", *table(own)] if own else ["", "No parameters of its own."]
     for field in own:
-        inner, word = part_in(field.type), field.word
+        inner = part_in(field.type)
+        word = field.word
         if inner in told:
             lines += ["", f"Fields of `{word}`: see [{told[inner]}](#{told[inner]})."]
         elif inner is not None:

@@ -68,7 +68,8 @@ class Decoder:
     def _line(self, line: str) -> Message | None:
         if not line:
             message = Message(self._event or "message", "\n".join(self._data), self._id) if self._data else None
-            self._event, self._data = "", []
+            self._event = ""
+            self._data = []
             return message
         field, _, value = line.partition(":")
         value = value.removeprefix(" ")

@@ -20,9 +20,18 @@ from raftchaos.model.violations import InvalidExpression, SizeLimitExceeded, Unk
 _PARTS: Final = 64  # of one expression: compiling takes up to 0.2 ms for each
 _SYNTAX: Final = "an expression of names, values, + - / // % ~, comparisons, and, or, not, if … else, and filters"
 _FILTERS: Final[dict[str, Callable[..., Any]]] = {
-    "abs": abs, "float": float, "int": int, "length": len, "lower": str.lower, "max": max, "min": min,
-    "round": round, "string": str, "trim": str.strip, "upper": str.upper,
-}  # fmt: skip
+    "abs": abs,
+    "float": float,
+    "int": int,
+    "length": len,
+    "lower": str.lower,
+    "max": max,
+    "min": min,
+    "round": round,
+    "string": str,
+    "trim": str.strip,
+    "upper": str.upper,
+}
 _ALLOWED: Final = (
     *(nodes.Const, nodes.List, nodes.Name, nodes.Getattr, nodes.Getitem, nodes.Filter, nodes.CondExpr),
     *(nodes.Add, nodes.Sub, nodes.Div, nodes.FloorDiv, nodes.Mod, nodes.Concat, nodes.Neg, nodes.Pos),
@@ -92,7 +101,8 @@ def _compiled(expression: str) -> _Compiled:
 def _names(parsed: nodes.Node) -> tuple[str, ...]:
     """The names in an expression. Raises WrongExpression if anything in it is not allowed."""
     names: dict[str, None] = {}
-    waiting, count = [parsed], 0
+    waiting = [parsed]
+    count = 0
     while waiting:
         part = waiting.pop()
         count += 1

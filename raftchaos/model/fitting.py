@@ -72,8 +72,10 @@ def read(kind: type[P], data: object) -> P:
 def _part(data: object, kind: type[Part], path: Path, tell: Tell) -> Any:
     if not isinstance(data, Mapping):
         raise _told(tell, path, data, WrongType("a mapping"))
-    said, fields = kind.written(data), fields_of(kind)
-    values, wrong = {}, False
+    said = kind.written(data)
+    fields = fields_of(kind)
+    values = {}
+    wrong = False
     for field in fields:
         if field.word in said:
             try:
@@ -97,7 +99,8 @@ def _part(data: object, kind: type[Part], path: Path, tell: Tell) -> Any:
 
 def _value(value: Any, hint: Any, path: Path, tell: Tell) -> Any:
     """The value as its type has it."""
-    kind, inner = get_origin(hint), get_args(hint)
+    kind = get_origin(hint)
+    inner = get_args(hint)
     if kind is Annotated:
         return _marked(value, inner[0], inner[1:], path, tell)
     if kind in (Union, UnionType):
@@ -123,7 +126,8 @@ def _value(value: Any, hint: Any, path: Path, tell: Tell) -> Any:
 
 def _each(values: Iterable[tuple[Any, Any, Any]], path: Path, tell: Tell) -> list[tuple[Any, Any]]:
     """The values of a list or mapping by their places, each given with its type."""
-    found, wrong = [], False
+    found = []
+    wrong = False
     for key, value, hint in values:
         try:
             found.append((key, _value(value, hint, (*path, key), tell)))

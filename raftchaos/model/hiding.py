@@ -56,7 +56,8 @@ def _fields(kind: type[Struct]) -> Mapping[str, Hide]:
 
 def _hide(hint: Any) -> Hide | None:
     """How to hide what is secret in a value of this type; None if nothing is."""
-    origin, arguments = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if origin is Annotated:
         marks = (mark.hide for mark in arguments[1:] if isinstance(mark, Secret))
         return next(marks, None) or _hide(arguments[0])

@@ -41,7 +41,8 @@ def protocol_of(url: str) -> str:
     scheme, _, rest = url.partition("://")
     if scheme not in _PATHS or not is_url(f"http://{rest}"):
         return ""
-    parts, protocol = urlsplit(url), "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
+    parts = urlsplit(url)
+    protocol = "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
     if parts.query and parts.query not in _QUERIES.get(protocol, ()):
         return ""
     return protocol if re.fullmatch(_PATHS[scheme], parts.path) else ""

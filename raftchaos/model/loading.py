@@ -44,7 +44,8 @@ _READ: Final = rf"{ENVIRONMENT}\W+(\w+)"
 def check_size(size: int, source: str) -> None:
     """Raises InvalidDocument if a file of `size` bytes is too large to be a document."""
     if size > limits.DOCUMENT:
-        found, expected = f"{size:,} bytes", f"a document of at most {limits.DOCUMENT:,} bytes"
+        found = f"{size:,} bytes"
+        expected = f"a document of at most {limits.DOCUMENT:,} bytes"
         raise invalid([Problem(source, WHOLE, 1, found, SizeLimitExceeded(expected))])
 
 
@@ -59,7 +60,8 @@ def load_files(files: Iterable[tuple[str, str | bytes]], given: Given = _NOTHING
 
     Raises InvalidDocument with the problems of all files. It tells nothing of the environment but names.
     """
-    files, problems = list(files), Problems()
+    files = list(files)
+    problems = Problems()
     documents = _loaded(files, given, problems)
     if problems.found and given.environment:
         named = Problems()
@@ -133,7 +135,8 @@ class Scheduled(NamedTuple):
     def of(self, orchestration: ResolvedOrchestration) -> Schedule:
         """As the cluster keeps it, but for when it is due next."""
         said = self.schedule
-        patience, history = said.starting_deadline_seconds, said.history_limit
+        patience = said.starting_deadline_seconds
+        history = said.history_limit
         return Schedule(
             orchestration.name, orchestration, said.when(), self.policy, patience, history, suspended=said.suspend
         )

@@ -98,7 +98,8 @@ def good_url(text: str) -> bool:
     """Whether notices may be sent there: nobody between reads them."""
     try:
         parts = urlsplit(text)
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError:
         return False
     plain = parts.scheme == "http" and host is not None and _LOOPBACK.fullmatch(host) is not None

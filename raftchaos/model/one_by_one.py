@@ -17,7 +17,8 @@ _REST: Final = 0.25  # of that time between two sets: what one has delayed must 
 
 def sets_of(exploration: Exploration) -> Iterator[Faults]:
     """All that may be tried, the smaller ones first: at most one fault of each proxy, and no known weak spot."""
-    candidates, known = exploration.candidates, set(exploration.known)
+    candidates = exploration.candidates
+    known = set(exploration.known)
     found: set[Faults] = {()}
     for size in range(1, exploration.at_once + 1):
         places = range(len(candidates)) if size == 1 else sorted({place for one in found for place in one})

@@ -14,21 +14,38 @@ _TOO_MANY: Final = 429
 
 _KINDS: Final[Mapping[Provider, Mapping[int, str]]] = {
     "anthropic": {
-        400: "invalid_request_error", 401: "authentication_error", 402: "billing_error", 403: "permission_error",
-        404: "not_found_error", 413: "request_too_large", 429: "rate_limit_error", 500: "api_error",
-        504: "timeout_error", 529: "overloaded_error",
+        400: "invalid_request_error",
+        401: "authentication_error",
+        402: "billing_error",
+        403: "permission_error",
+        404: "not_found_error",
+        413: "request_too_large",
+        429: "rate_limit_error",
+        500: "api_error",
+        504: "timeout_error",
+        529: "overloaded_error",
     },
     "gemini": {
-        400: "INVALID_ARGUMENT", 401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 404: "NOT_FOUND",
-        429: "RESOURCE_EXHAUSTED", 500: "INTERNAL", 503: "UNAVAILABLE", 504: "DEADLINE_EXCEEDED",
+        400: "INVALID_ARGUMENT",
+        401: "UNAUTHENTICATED",
+        403: "PERMISSION_DENIED",
+        404: "NOT_FOUND",
+        429: "RESOURCE_EXHAUSTED",
+        500: "INTERNAL",
+        503: "UNAVAILABLE",
+        504: "DEADLINE_EXCEEDED",
     },
     "openai": {400: "invalid_request_error", 429: "requests", 500: "server_error"},
     "s3": {
-        400: "InvalidRequest", 403: "AccessDenied", 404: "NoSuchKey", 429: "SlowDown", 500: "InternalError",
+        400: "InvalidRequest",
+        403: "AccessDenied",
+        404: "NoSuchKey",
+        429: "SlowDown",
+        500: "InternalError",
         503: "SlowDown",
     },
     "stripe": {400: "invalid_request_error", 402: "card_error", 500: "api_error"},
-}  # fmt: skip
+}
 """What each calls an error of a status; 400 and 500 also stand for the others of their class."""
 
 _CODES: Final = {
@@ -60,7 +77,8 @@ def error_of(provider: Provider, status: int) -> Shape:
     if provider == "s3":
         text = f"<Error><Code>{kind}</Code><Message>{_MESSAGE}</Message><RequestId>raftchaos</RequestId></Error>"
         return Shape("application/xml", f'<?xml version="1.0" encoding="UTF-8"?>\n{text}', {})
-    error, code = {"type": kind, "message": _MESSAGE}, _CODES.get((provider, status))
+    error = {"type": kind, "message": _MESSAGE}
+    code = _CODES.get((provider, status))
     bodies: dict[Provider, Any] = {
         "anthropic": {"type": "error", "error": error, "request_id": "req_raftchaos"},
         "gemini": {"error": {"code": status, "message": _MESSAGE, "status": kind}},

@@ -21,7 +21,8 @@ _SIZES: Final = {"string": "Length", "array": "Items", "object": "Properties"}
 
 def schema_of(kind: Any) -> Json:
     """The schema of a part, or of any other type of a field."""
-    form, inner = get_origin(kind), get_args(kind)
+    form = get_origin(kind)
+    inner = get_args(kind)
     if form is Annotated:
         return _marked(inner[0], inner[1:])
     if form in (Union, UnionType):

@@ -100,7 +100,8 @@ class InterruptReason(StrEnum):
     BROKE = "broke"
 
 
-NODE_DRAINED, NODE_REMOVED = "nodeDrained", "nodeRemoved"
+NODE_DRAINED = "nodeDrained"
+NODE_REMOVED = "nodeRemoved"
 """Why a run did not take place."""
 NOT_REQUESTED = "no peer requested it in time"
 """The reason of a run that was skipped because its node never asked to start it."""

@@ -71,7 +71,8 @@ class Strength(NamedTuple):
 
 def strengths(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> list[Strength] | None:
     """The step for each of its strengths. None if there is a problem, which is told once."""
-    growth, own = _growth(step), step.get("parameters", {})
+    growth = _growth(step)
+    own = step.get("parameters", {})
     if growth is None or not isinstance(own, Mapping):  # the second is a problem, which is told there
         faults = step_faults(use, step, scenarios)
         return None if faults is None else [Strength(faults, None)]

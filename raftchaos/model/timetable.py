@@ -68,7 +68,8 @@ def latest(when: When, due_ms: int, now_ms: int) -> int:
     second before the first is over."""
     if not when.cron:
         return due_ms
-    found, span = due_ms, _SPAN_MS
+    found = due_ms
+    span = _SPAN_MS
     while now_ms - span > due_ms:  # back from now in growing steps: an outage may have lasted for weeks
         if (first := following(when, now_ms - span, "")) <= now_ms:
             found = first
@@ -105,10 +106,8 @@ def _spans(window: str, around: datetime) -> Iterator[tuple[datetime, datetime]]
     first = _DAYS.index(found[1]) if found[1] else 0
     last = _DAYS.index(found[2]) if found[2] else first if found[1] else 6
     days = {(first + step) % 7 for step in range((last - first) % 7 + 1)}
-    opens, closes = (
-        timedelta(hours=int(found[3]), minutes=int(found[4])),
-        timedelta(hours=int(found[5]), minutes=int(found[6])),
-    )
+    opens = timedelta(hours=int(found[3]), minutes=int(found[4]))
+    closes = timedelta(hours=int(found[5]), minutes=int(found[6]))
     day = timedelta(days=1)
     if opens >= day or closes > day or opens == closes:
         raise ValueError(f"found the window {window!r}, expected two different times from 0:00 to 24:00")

@@ -243,13 +243,15 @@ class Findings(Record, frozen=True, omit_defaults=True):
 def to_settle(exploration: Exploration, findings: Findings) -> list[Cell]:
     """A cell for each fault and pair that needs an answer, also where the findings have none. Left out is what is
     accepted, contains a weak spot, or is never tried: two faults at one proxy, and two for everybody."""
-    candidates, known = exploration.candidates, set(exploration.known)
+    candidates = exploration.candidates
+    known = set(exploration.known)
     said = {spot.faults: Cell(spot.faults, State.BROKEN, 0, 0) for spot in findings.weak_spots}
     sound = [place for place in range(len(candidates)) if (place,) not in known and (place,) not in said]
     said |= {cell.faults: cell for cell in findings.cells}
     sets: list[Faults] = [(place,) for place in range(len(candidates))]
     for pair in combinations(sound if exploration.at_once > 1 else (), 2):
-        one, other = candidates[pair[0]], candidates[pair[1]]
+        one = candidates[pair[0]]
+        other = candidates[pair[1]]
         if one.proxy != other.proxy and not (one.everybody and other.everybody):
             sets.append(pair)
     return [said.get(faults) or Cell(faults, State.OPEN, 0, 0) for faults in sets if faults not in known]

@@ -26,10 +26,21 @@ _HEXADECIMAL = re.compile(r"0x[0-9a-fA-F]+")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 _INFINITY = re.compile(r"[-+]?\.(?:inf|Inf|INF)")
 _WORDS: Final[dict[str, object]] = {
-    "": None, "~": None, "null": None, "Null": None, "NULL": None,
-    "true": True, "True": True, "TRUE": True, "false": False, "False": False, "FALSE": False,
-    ".nan": float("nan"), ".NaN": float("nan"), ".NAN": float("nan"),
-}  # fmt: skip
+    "": None,
+    "~": None,
+    "null": None,
+    "Null": None,
+    "NULL": None,
+    "true": True,
+    "True": True,
+    "TRUE": True,
+    "false": False,
+    "False": False,
+    "FALSE": False,
+    ".nan": float("nan"),
+    ".NaN": float("nan"),
+    ".NAN": float("nan"),
+}
 
 # The parser in C, where libyaml was there when PyYAML was built.
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -62,9 +73,11 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark is not None else 1
-        found, wanted = f"no YAML ({error.problem or error.context})", "a YAML document: check the indentation"
+        found = f"no YAML ({error.problem or error.context})"
+        wanted = "a YAML document: check the indentation"
         if "cannot start any token" in found and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
-            found, wanted = "a tab", "spaces: YAML takes no tabs at the beginning of a line"
+            found = "a tab"
+            wanted = "spaces: YAML takes no tabs at the beginning of a line"
         problems.add(Origin(file, {(): line}), (), found, InvalidSyntax(wanted))
         reader.documents = [one for one in reader.documents if isinstance(one.data, dict)]  # a text is what it began as
     except yaml.YAMLError as error:
@@ -87,7 +100,8 @@ class _Reader(Struct):
     _origin: Origin = field(default_factory=lambda: Origin(""))
 
     def document(self, events: Iterator[Any]) -> None:
-        self._lines, self._spoiled = {}, set()
+        self._lines = {}
+        self._spoiled = set()
         self._origin = Origin(self.file, self._lines, self._spoiled)
         event = next(events)
         self._lines[()] = event.start_mark.line + 1
