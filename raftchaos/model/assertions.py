@@ -1,4 +1,4 @@
-"""assertions: what must be true of a whole experiment, as documents say it."""
+"""The `assertions` of an experiment: conditions that are evaluated at its end, over all recorded data."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ SUBJECTS: Final = {
     Claim.BREAKER: "proxy",
     Claim.ANOMALIES: "",
 }
-"""What each claim is about."""
+"""The field that names the subject of each kind of assertion, or "" if it has no subject."""
 
 
 class Assertion(Part):
-    """One claim about a probe, a proxy, or everything that was recorded."""
+    """A condition on a probe, on a proxy, or on all recorded metrics."""
 
     probe: Annotated[StepName | None, "Name of the probe of the steady state that it is about."] = None
     proxy: Annotated[ProxyName | None, "Name of the proxy that it is about, on all nodes together."] = None
@@ -59,16 +59,18 @@ class Assertion(Part):
         if len(claims) != 1:
             return FieldConflict(f"exactly one of {', '.join(SUBJECTS)}")
         subject = SUBJECTS[claims[0]]
-        if [name for name in ("probe", "proxy") if getattr(self, name) is not None] != [subject] * bool(subject):
-            told = f"the name of a {subject} beside it" if subject else "neither probe nor proxy beside it"
-            return FieldConflict(f"{claims[0]} with {told}")
+        given_subjects = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
+        required_subjects = [subject] if subject else []
+        if given_subjects != required_subjects:
+            requirement = f"the name of a {subject} beside it" if subject else "neither probe nor proxy beside it"
+            return FieldConflict(f"{claims[0]} with {requirement}")
         return super().validate()
 
     def _claims(self) -> list[Claim]:
-        said = self.complete()
-        return [claim for claim in SUBJECTS if claim in said]
+        fields = self.complete()
+        return [claim for claim in SUBJECTS if claim in fields]
 
     def resolved(self) -> ResolvedAssertion:
-        """As the log carries it."""
+        """Return the assertion in the form that the replicated log stores."""
         (claim,) = self._claims()
         return ResolvedAssertion(claim, float(self.complete()[claim]), self.probe or self.proxy or "")

@@ -1,4 +1,12 @@
-"""The checks of documents: first the form of each, then what their steps and scenarios mean together."""
+"""Validation of whole documents, and their resolution into experiments.
+
+There are two passes. `check_structure` validates one document against its model class. `resolve_documents` then looks
+up the references between documents, checks the rules that span several fields, and builds a `ResolvedOrchestration` for
+each experiment.
+
+The second pass reads the raw data where it can, so that a document with structural errors still gets its other problems
+reported.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +36,7 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import fitted
 from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, nulls, path_text, shown
 from raftchaos.model.resolved import (
+    Condition,
     OnNoTargets,
     Phase,
     ResolvedFault,
@@ -37,7 +46,7 @@ from raftchaos.model.resolved import (
     seed_of_name,
 )
 from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.steps import entries
+from raftchaos.model.steps import Alternative, entries
 from raftchaos.model.strengths import Strength, strengths
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
 from raftchaos.model.variables import rendered
@@ -55,21 +64,23 @@ _CHAOS_MESH: Final = "chaos-mesh.org/"
 
 
 class Document(Struct, frozen=True):
-    """A document of a known kind: its data with the values of its expressions, where it was written, and its model
-    (None if its form is wrong)."""
+    """A document of a known kind, which may still be invalid."""
 
     kind: str
     name: str
     data: Mapping[str, Any]
+    """The raw data, with all expressions substituted."""
     origin: Origin
     model: ChaosOrchestration | ChaosScenario | None
+    """The parsed document, or None if its structure is invalid."""
     prefix: Path
+    """The path of the document within the request that contains it. Empty for a document in a file."""
     written: Mapping[str, Any]
-    """The data with its expressions, as a peer is to get it."""
+    """The raw data with its expressions intact, which is what a peer must be sent."""
 
 
 def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
-    """One document by itself. None if unknown what it is."""
+    """Validate the structure of a single document. Return None if its kind cannot be determined."""
     if not isinstance(data, Mapping):
         problems.add(origin, prefix, shown(data), WrongType("a mapping with apiVersion, kind, metadata and spec"))
         return None
@@ -79,78 +90,93 @@ def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = 
         return None
     kind = data.get("kind")
     if not isinstance(kind, str) or kind not in DOCUMENT_KINDS:
-        found = shown(kind) if "kind" in data else "nothing"
+        actual = shown(kind) if "kind" in data else "nothing"
         word = kind if isinstance(kind, str) else ""
         kind_violation = (
             NotAChoice(tuple(DOCUMENT_KINDS)) if "kind" in data else MissingField(" or ".join(DOCUMENT_KINDS))
         )
-        problems.add(origin, (*prefix, "kind"), found, kind_violation, word=word)
+        problems.add(origin, (*prefix, "kind"), actual, kind_violation, word=word)
         if data.get("apiVersion") != API_VERSION:
-            found = shown(data["apiVersion"]) if "apiVersion" in data else "nothing"
-            more = (
+            actual = shown(data["apiVersion"]) if "apiVersion" in data else "nothing"
+            import_hint = (
                 "; `raftchaos import FILE` translates it" if str(data.get("apiVersion")).startswith(_CHAOS_MESH) else ""
             )
-            problems.add(origin, (*prefix, "apiVersion"), found, InvalidValue(API_VERSION + more))
+            problems.add(origin, (*prefix, "apiVersion"), actual, InvalidValue(API_VERSION + import_hint))
         return None
     model_class = DOCUMENT_KINDS[kind]
-    filled, origin = rendered(data, origin, problems, prefix)
-    model = fitted(model_class, filled, partial(problems.add, origin), prefix)
+    rendered_data, origin = rendered(data, origin, problems, prefix)
+    model = fitted(model_class, rendered_data, partial(problems.add, origin), prefix)
     if model is not None:
-        for field in ("targetNodes", "safety"):  # elsewhere nothing is as good as absent
-            for path in nulls(_inner(filled, "spec").get(field, {}), (*prefix, "spec", field)):
+        # In the other sections, null is equivalent to an absent field.
+        for field in ("targetNodes", "safety"):
+            for path in nulls(_inner(rendered_data, "spec").get(field, {}), (*prefix, "spec", field)):
                 problems.add(origin, path, shown(None), A_VALUE)
-    name = _inner(filled, "metadata").get("name")
-    return Document(kind, name if isinstance(name, str) else "", filled, origin, model, prefix, data)
+    name = _inner(rendered_data, "metadata").get("name")
+    return Document(kind, name if isinstance(name, str) else "", rendered_data, origin, model, prefix, data)
 
 
 def check_together(documents: Sequence[Document], problems: Problems) -> list[ResolvedOrchestration]:
-    """What the documents mean together: the orchestrations that have no problem, in their order."""
+    """Validate documents against each other, and return the valid top-level experiments in their original order."""
     _check_names(documents, problems)
     scenarios: dict[str, tuple[ResolvedFault, ...] | None] = {}
     for document in documents:
         if document.kind == "ChaosScenario":
             faults = _inner(document.data, "spec").get("faults")
-            use = Use(document.origin, (*document.prefix, "spec", "faults"), problems)
-            scenarios[document.name] = scenario_faults(use, faults) if isinstance(faults, list) else None
-    waiting = [document for document in documents if document.kind == "ChaosOrchestration"]
-    inners: dict[str, Inner] = {}
+            context = Use(document.origin, (*document.prefix, "spec", "faults"), problems)
+            scenarios[document.name] = scenario_faults(context, faults) if isinstance(faults, list) else None
+    pending = [document for document in documents if document.kind == "ChaosOrchestration"]
+    nested: dict[str, Inner] = {}
     resolved: dict[int, ResolvedOrchestration | None] = {}
-    outermost = experiments(documents)
-    while waiting:
-        names = {document.name for document in waiting}
-        ready = [one for one in waiting if names.isdisjoint(names_in(_inner(one.data, "spec")))]
+    top_level = experiments(documents)
+    # Resolve in dependency order: an experiment comes after those that it uses as steps.
+    while pending:
+        pending_names = {document.name for document in pending}
+        ready = [document for document in pending if pending_names.isdisjoint(names_in(_inner(document.data, "spec")))]
         if not ready:
-            path = (*waiting[0].prefix, "spec", "steps")
+            path = (*pending[0].prefix, "spec", "steps")
             problems.add(
-                waiting[0].origin, path, "orchestrations that are steps of each other", FieldConflict("an end to that")
+                pending[0].origin, path, "orchestrations that are steps of each other", FieldConflict("an end to that")
             )
             return []
-        for one in ready:
-            alone = any(one is top for top in outermost)
-            found = resolved[id(one)] = _orchestration(one, scenarios, inners, problems, alone=alone)
-            inners[one.name] = inner_of(_inner(one.data, "spec"), found)
-        waiting = [document for document in waiting if id(document) not in resolved]
-    return [found for document in outermost if (found := resolved[id(document)]) is not None]
+        for document in ready:
+            is_top_level = any(document is candidate for candidate in top_level)
+            experiment = _orchestration(document, scenarios, nested, problems, is_top_level=is_top_level)
+            resolved[id(document)] = experiment
+            nested[document.name] = inner_of(_inner(document.data, "spec"), experiment)
+        pending = [document for document in pending if id(document) not in resolved]
+    return [experiment for document in top_level if (experiment := resolved[id(document)]) is not None]
 
 
 def experiments(documents: Sequence[Document]) -> list[Document]:
-    """The orchestrations that are to be run: those that are no step of another one."""
-    inner = {name for document in documents for name in names_in(_inner(document.data, "spec"))}
-    return [one for one in documents if one.kind == "ChaosOrchestration" and one.name not in inner]
+    """Return the experiments to run, which are those that no other experiment uses as a step."""
+    nested_names = {name for document in documents for name in names_in(_inner(document.data, "spec"))}
+    return [
+        document
+        for document in documents
+        if document.kind == "ChaosOrchestration" and document.name not in nested_names
+    ]
 
 
 def documents_used(orchestration: Document, documents: Sequence[Document]) -> list[Document]:
-    """The documents that the steps of an orchestration name, and those that these name."""
+    """Return the documents that an experiment's steps refer to, directly or indirectly."""
     spec = _inner(orchestration.data, "spec")
     scenarios = {step.get("scenario") for _, step in entries(spec, "steps")}
-    inner = names_in(spec)
-    named = [one for one in documents if one.name in (scenarios if one.kind == "ChaosScenario" else inner)]
-    more = [other for one in named if one.kind == "ChaosOrchestration" for other in documents_used(one, documents)]
-    return list({id(one): one for one in [*named, *more]}.values())
+    nested_names = names_in(spec)
+    direct = [
+        document
+        for document in documents
+        if document.name in (scenarios if document.kind == "ChaosScenario" else nested_names)
+    ]
+    indirect: list[Document] = []
+    for document in direct:
+        if document.kind == "ChaosOrchestration":
+            indirect += documents_used(document, documents)
+    return list({id(document): document for document in [*direct, *indirect]}.values())
 
 
 def _check_names(documents: Sequence[Document], problems: Problems) -> None:
-    seen: dict[tuple[str, str], Document] = {}
+    """Check that names are unique within each kind, and that no scenario is named like a fault type."""
+    first_by_name: dict[tuple[str, str], Document] = {}
     for document in documents:
         path = (*document.prefix, "metadata", "name")
         if document.kind == "ChaosScenario" and document.name in FAULTS:
@@ -160,206 +186,221 @@ def _check_names(documents: Sequence[Document], problems: Problems) -> None:
                 f"{document.name}, which is a fault type",
                 DuplicateName("a name that no fault has"),
             )
-        first = seen.setdefault((document.kind, document.name), document)
+        first = first_by_name.setdefault((document.kind, document.name), document)
         if first is not document and document.name:
             line = first.origin.line((*first.prefix, "metadata", "name"))
-            where = first.origin.file if line is None else f"{first.origin.file}:{line}"
+            location = first.origin.file if line is None else f"{first.origin.file}:{line}"
             problems.add(
                 document.origin,
                 path,
-                f"{document.name} again (as in {where})",
+                f"{document.name} again (as in {location})",
                 DuplicateName("each name once for a kind"),
             )
 
 
 def _orchestration(
-    document: Document, scenarios: Scenarios, inners: Inners, problems: Problems, *, alone: bool
+    document: Document, scenarios: Scenarios, nested: Inners, problems: Problems, *, is_top_level: bool
 ) -> ResolvedOrchestration | None:
-    """None if there is a problem. `alone`: it is no step of another one, whose deadline would hold for it."""
-    before = len(problems.found)
+    """Validate and resolve one experiment. Return None if it has a problem.
+
+    The deadline is checked only if `is_top_level` is true, because a nested experiment runs under the deadline of the
+    outer one.
+    """
+    problem_count = len(problems.found)
     spec = _inner(document.data, "spec")
-    whole = Use(document.origin, (*document.prefix, "spec"), problems)
+    spec_context = Use(document.origin, (*document.prefix, "spec"), problems)
     if isinstance(document.data.get("spec"), Mapping):
-        _check_either(whole, spec)
-    faults = [
-        inner_steps(use, step, inners)
+        _check_either(spec_context, spec)
+    variants_by_step = [
+        inner_steps(context, step, nested)
         if isinstance(step.get("orchestration"), str)
-        else strengths(use, with_pods(step, spec), scenarios)
-        for use, step in _named(document, "steps", "a step", problems)
+        else strengths(context, with_pods(step, spec), scenarios)
+        for context, step in _named(document, "steps", "a step", problems)
     ]
     if names_in(spec):
-        check_number(whole, sum(len(found) for found in faults if found is not None))
-    probes = [probe_says(use, probe) for use, probe in _named(document, "steadyState", "a probe", problems)]
-    hooks = [probe_says(use, hook) for use, hook in _named(document, "hooks", "a hook", problems)]
-    for use, load in _named(document, "load", "a load", problems):
-        with_values(use, use.path, load)
+        check_number(spec_context, sum(len(variants) for variants in variants_by_step if variants is not None))
+    probes = [probe_says(context, probe) for context, probe in _named(document, "steadyState", "a probe", problems)]
+    hooks = [probe_says(context, hook) for context, hook in _named(document, "hooks", "a hook", problems)]
+    for context, load in _named(document, "load", "a load", problems):
+        with_values(context, context.path, load)
     if not isinstance(document.model, ChaosOrchestration) or document.origin.spoiled:
         return None
-    if len(problems.found) > before or None in faults or None in (*probes, *hooks):
+    if len(problems.found) > problem_count or None in variants_by_step or None in (*probes, *hooks):
         return None
-    known = [stronger for stronger in faults if stronger is not None]
-    resolved = _resolved(document.model, known, [said for said in probes if said is not None], inners)
-    called = zip(document.model.spec.hooks, hooks, strict=True)
-    resolved = replace(resolved, hooks=tuple(resolved_hook(hook, said) for hook, said in called if said is not None))
+    valid_variants = [variants for variants in variants_by_step if variants is not None]
+    resolved = _resolved(
+        document.model, valid_variants, [arguments for arguments in probes if arguments is not None], nested
+    )
+    hook_pairs = zip(document.model.spec.hooks, hooks, strict=True)
+    resolved = replace(
+        resolved, hooks=tuple(resolved_hook(hook, arguments) for hook, arguments in hook_pairs if arguments is not None)
+    )
     if document.model.spec.explore is not None:
-        from raftchaos.model.checking_explore import with_search  # late: commands start faster without it
+        # Imported lazily, so that commands start faster.
+        from raftchaos.model.checking_explore import with_search
 
-        if (searching := with_search(whole, document.model.spec, resolved)) is None:
+        if (with_exploration := with_search(spec_context, document.model.spec, resolved)) is None:
             return None
-        resolved = searching
-    _check_pulses(document, document.model, known, problems)
-    check_pods(whole, document.model.spec, [step.pod_rules for step in resolved.steps])
-    if alone and not resolved.one_by_one:  # for a search the deadline is a normal end
+        resolved = with_exploration
+    _check_pulses(document, document.model, valid_variants, problems)
+    check_pods(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
+    if is_top_level and not resolved.one_by_one:  # For an exploration, reaching the deadline is a normal end.
         _check_deadline(document, resolved, problems)
     _check_searches(document, resolved, problems)
     _check_rollout(document, resolved, problems)
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
-        found = f"replacements, and {resolved.mode}"
+        actual = f"replacements, and {resolved.mode}"
         expected = "another mode: here any node may take the rest of a step"
-        problems.add(document.origin, (*whole.path, "retarget"), found, FieldConflict(expected))
-    check_conditions(whole, _inner(document.data, "spec"), resolved)
+        problems.add(document.origin, (*spec_context.path, "retarget"), actual, FieldConflict(expected))
+    check_conditions(spec_context, _inner(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probes)]):
-        use = Use(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
-        check_thresholds(use, probe, resolved.steps, resolved.recover_within_seconds)
-        check_load(use, probe, [load.name for load in resolved.load])
-    names = [probe.name for probe in document.model.spec.steady_state]
+        context = Use(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
+        check_thresholds(context, probe, resolved.steps, resolved.recover_within_seconds)
+        check_load(context, probe, [load.name for load in resolved.load])
+    probe_names = [probe.name for probe in document.model.spec.steady_state]
     for index, assertion in enumerate(resolved.assertions[: len(document.model.spec.assertions)]):
-        use = Use(document.origin, (*document.prefix, "spec", "assertions", index), problems)
-        check_assertion(use, assertion, resolved, names)
-    return None if len(problems.found) > before else resolved
+        context = Use(document.origin, (*document.prefix, "spec", "assertions", index), problems)
+        check_assertion(context, assertion, resolved, probe_names)
+    return None if len(problems.found) > problem_count else resolved
 
 
-def _named(document: Document, field: str, what: str, problems: Problems) -> Iterator[tuple[Use, Mapping[str, Any]]]:
-    """The mappings in a list of the spec, each of which must have a name of its own."""
-    first: dict[str, Path] = {}
-    for place, entry in entries(_inner(document.data, "spec"), field):
-        path = (*document.prefix, "spec", *place)
+def _named(
+    document: Document, field: str, entry_noun: str, problems: Problems
+) -> Iterator[tuple[Use, Mapping[str, Any]]]:
+    """Yield each mapping in a list field of the spec with its context, and report duplicate names."""
+    first_paths: dict[str, Path] = {}
+    for entry_path, entry in entries(_inner(document.data, "spec"), field):
+        path = (*document.prefix, "spec", *entry_path)
         yield Use(document.origin, path, problems), entry
         name = entry.get("name")
-        if isinstance(name, str) and first.setdefault(name, place) != place:
-            found = f"{shown(name)} again (as in {path_text(first[name])})"
-            problems.add(document.origin, (*path, "name"), found, DuplicateName(f"each name of {what} once"))
+        if isinstance(name, str) and first_paths.setdefault(name, entry_path) != entry_path:
+            actual = f"{shown(name)} again (as in {path_text(first_paths[name])})"
+            problems.add(document.origin, (*path, "name"), actual, DuplicateName(f"each name of {entry_noun} once"))
 
 
 def _check_deadline(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
-    """A task that cannot end before its deadline would only ever be cut off."""
-    searches = Counter(step.stage.of for step in resolved.steps if step.stage is not None)
-    branches: dict[tuple[int, bool], float] = defaultdict(float)  # of a step and its `else` only one takes place
+    """Check that the steps fit into the deadline, since the task would otherwise always be cut off."""
+    stage_counts = Counter(step.stage.of for step in resolved.steps if step.stage is not None)
+    # The duration of each branch, by step index and value of the condition. Only one of the two branches runs.
+    branches: dict[tuple[int, bool], float] = defaultdict(float)
     for index, step in enumerate(resolved.steps):
-        # a search of n stages runs at most twice as many of them as n has binary digits
-        part = 1.0 if step.stage is None else min(1.0, 2 * (size := searches[step.stage.of]).bit_length() / size)
+        share = 1.0
+        if step.stage is not None:
+            # A bisection of n stages runs at most twice as many of them as n has binary digits.
+            stage_count = stage_counts[step.stage.of]
+            share = min(1.0, 2 * stage_count.bit_length() / stage_count)
         branch = (step.when.of, step.when.holds) if step.when else (index, True)
-        waits = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
-        branches[branch] += part * (waits + step.lasts * step.duration_seconds)
-    times = [max(branches[of, True], branches[of, False]) for of in {of for of, _ in branches}]
-    needed = resolved.iterations * (max(times) if resolved.steps_in_parallel else sum(times))
+        wait_seconds = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
+        active_seconds = step.duration_seconds if step.lasts else 0.0
+        branches[branch] += share * (wait_seconds + active_seconds)
+    step_indexes = {index for index, _ in branches}
+    durations = [max(branches[index, True], branches[index, False]) for index in step_indexes]
+    needed_seconds = resolved.iterations * (max(durations) if resolved.steps_in_parallel else sum(durations))
     if resolved.rollout is not None:
         stages = len(resolved.rollout.stages)
-        needed = stages * needed + (stages - 1) * resolved.rollout.hold_seconds
+        needed_seconds = stages * needed_seconds + (stages - 1) * resolved.rollout.hold_seconds
     deadline = resolved.deadline_seconds
-    if needed > deadline:
+    if needed_seconds > deadline:
         path = (*document.prefix, "spec", "safety", "deadlineSeconds")
-        found = f"{deadline:g}, and steps that take {needed:g} seconds"
+        actual = f"{deadline:g}, and steps that take {needed_seconds:g} seconds"
         problems.add(
-            document.origin, path, found, FieldConflict("a deadline that the steps fit into, or fewer or shorter steps")
+            document.origin,
+            path,
+            actual,
+            FieldConflict("a deadline that the steps fit into, or fewer or shorter steps"),
         )
 
 
 def _check_pulses(
-    document: Document, model: ChaosOrchestration, found: Sequence[list[Strength]], problems: Problems
+    document: Document, model: ChaosOrchestration, variants_by_step: Sequence[list[Strength]], problems: Problems
 ) -> None:
-    """A fault whose first pulse comes after its step would never be active."""
-    places = (place for place, _ in entries(_inner(document.data, "spec"), "steps"))
-    for place, (step, stronger, _) in zip(places, with_conditions(model.spec.steps, found), strict=True):
-        pulses = [fault.common.pulse for strength in stronger for fault in strength.faults]
-        first = max((pulse.initial_delay_seconds for pulse in pulses if pulse), default=0.0)
-        if step.orchestration is None and first >= step.duration_seconds:
-            told = f"{step.duration_seconds:g}, and a fault that is first active after {first:g} seconds"
-            path = (*document.prefix, "spec", *place, "durationSeconds")
+    """Check that each fault's first pulse begins before its step ends, or the fault would never be active."""
+    step_paths = (step_path for step_path, _ in entries(_inner(document.data, "spec"), "steps"))
+    for step_path, (step, variants, _) in zip(
+        step_paths, with_conditions(model.spec.steps, variants_by_step), strict=True
+    ):
+        pulses = [fault.common.pulse for variant in variants for fault in variant.faults]
+        first_pulse_seconds = max((pulse.initial_delay_seconds for pulse in pulses if pulse), default=0.0)
+        if step.orchestration is None and first_pulse_seconds >= step.duration_seconds:
+            actual = (
+                f"{step.duration_seconds:g}, and a fault that is first active after {first_pulse_seconds:g} seconds"
+            )
+            path = (*document.prefix, "spec", *step_path, "durationSeconds")
             problems.add(
-                document.origin, path, told, FieldConflict("a longer step, or less initialDelaySeconds in its pulse")
+                document.origin, path, actual, FieldConflict("a longer step, or less initialDelaySeconds in its pulse")
             )
 
 
 def _check_searches(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
+    """Check that the rest of the experiment is compatible with its `search` and `ramp` steps."""
     path = (*document.prefix, "spec")
     if resolved.steps_in_parallel and any(
         step.get("search") or step.get("ramp") for _, step in entries(_inner(document.data, "spec"), "steps")
     ):
-        found = "true, and a step with search or ramp"
+        actual = "true, and a step with search or ramp"
         expected = "false: its strengths are tried one after another"
-        problems.add(document.origin, (*path, "stepsInParallel"), found, FieldConflict(expected))
+        problems.add(document.origin, (*path, "stepsInParallel"), actual, FieldConflict(expected))
     if not any(step.stage is not None for step in resolved.steps):
         return
     if resolved.mode is not CoordinationMode.PARALLEL:
-        found = f"{resolved.mode}, and a step that searches"
+        actual = f"{resolved.mode}, and a step that searches"
         expected = "parallel: all targets get the same strength"
-        problems.add(document.origin, (*path, "coordinationMode"), found, FieldConflict(expected))
+        problems.add(document.origin, (*path, "coordinationMode"), actual, FieldConflict(expected))
     if not any(Phase.CHAOS in probe.during for probe in resolved.steady_state):
-        found = "a step that searches, and no probe that detects when the service breaks"
-        problems.add(document.origin, (*path, "steadyState"), found, FieldConflict("at least one probe during chaos"))
+        actual = "a step that searches, and no probe that detects when the service breaks"
+        problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during chaos"))
     elif not any(Phase.AFTER in probe.during for probe in resolved.steady_state):
-        found = "a step that searches, and no probe that tells when the service is ready for the next strength"
-        problems.add(document.origin, (*path, "steadyState"), found, FieldConflict("at least one probe during after"))
+        actual = "a step that searches, and no probe that tells when the service is ready for the next strength"
+        problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during after"))
     if resolved.iterations > 1:
-        found = f"{resolved.iterations}, and a step that searches"
-        problems.add(document.origin, (*path, "maxIterations"), found, FieldConflict("1: a search is done once"))
+        actual = f"{resolved.iterations}, and a step that searches"
+        problems.add(document.origin, (*path, "maxIterations"), actual, FieldConflict("1: a search is done once"))
 
 
 def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
     if resolved.rollout is None:
         return
-    searches = any(step.stage is not None for step in resolved.steps)
-    asked = any(Phase.CHAOS in probe.during for probe in resolved.steady_state)
+    has_bisection = any(step.stage is not None for step in resolved.steps)
+    has_chaos_probe = any(Phase.CHAOS in probe.during for probe in resolved.steady_state)
     rules = (
         (resolved.mode is CoordinationMode.PARALLEL, str(resolved.mode), "the mode parallel"),
         (not resolved.in_pods, "pods", "nodes as targets"),
         (resolved.iterations == 1, f"maxIterations {resolved.iterations}", "1: each stage is an iteration"),
-        (not searches, "a step that searches", "one or the other"),
-        (asked, "no probe that detects when the service breaks", "at least one probe of steadyState during chaos"),
+        (not has_bisection, "a step that searches", "one or the other"),
+        (
+            has_chaos_probe,
+            "no probe that detects when the service breaks",
+            "at least one probe of steadyState during chaos",
+        ),
     )
-    for holds, found, expected in rules:
-        if not holds:
+    for is_satisfied, actual, expected in rules:
+        if not is_satisfied:
             problems.add(
                 document.origin,
                 (*document.prefix, "spec", "rollout"),
-                f"a rollout with {found}",
+                f"a rollout with {actual}",
                 FieldConflict(expected),
             )
 
 
 def _resolved(
-    model: ChaosOrchestration, faults: Sequence[list[Strength]], probes: Sequence[Said], inners: Inners
+    model: ChaosOrchestration, variants_by_step: Sequence[list[Strength]], probes: Sequence[Said], nested: Inners
 ) -> ResolvedOrchestration:
     spec = model.spec
-    steps = tuple(
-        within(step.name, inners[step.orchestration].steps[place], tuple(spec.safety.disarm), when)
-        if step.orchestration is not None
-        else ResolvedStep(
-            name=step.name if strength.value is None else f"{step.name} {strength.value:g}",
-            scenario=step.scenario or ", ".join(fault.type for fault in strength.faults),
-            faults=strength.faults,
-            duration_seconds=step.duration_seconds,
-            delay_before_seconds=step.delay_before_seconds,
-            continue_on_failure=step.continue_on_failure,
-            retries=1 if step.retries is None else step.retries,
-            backoff_seconds=step.backoff,
-            disarm=tuple(spec.safety.disarm),
-            stage=None
-            if step.search is None or strength.value is None
-            else Stage(step.name, step.search.parameter, float(strength.value)),
-            pod_rules=rules_of(step, spec, model.metadata.namespace or "default"),
-            when=when,
-        )
-        for step, found, when in with_conditions(spec.steps, faults)
-        for place, strength in enumerate(found)
-    )
-    steps = tuple(replace(step, retarget=spec.retarget == "replacements") for step in steps)
+    steps: list[ResolvedStep] = []
+    for step, variants, when in with_conditions(spec.steps, variants_by_step):
+        for index, variant in enumerate(variants):
+            if step.orchestration is None:
+                resolved_step = _build_step(model, step, variant, when)
+            else:
+                nested_step = nested[step.orchestration].steps[index]
+                resolved_step = within(step.name, nested_step, tuple(spec.safety.disarm), when)
+            steps.append(replace(resolved_step, retarget=spec.retarget == "replacements"))
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),
         targets=spec.target_nodes.rule(),
-        steps=steps,
+        steps=tuple(steps),
         limits=spec.safety.bounds(),
         deadline_seconds=spec.safety.deadline_seconds,
         seed=spec.seed if spec.seed is not None else seed_of_name(model.metadata.name),
@@ -371,8 +412,8 @@ def _resolved(
         recover_within_seconds=spec.recover_within_seconds,
         load=tuple(load.resolved() for load in spec.load),
         assertions=(
-            *(one.resolved() for one in spec.assertions),
-            *(one for load in spec.load for one in load.asserted()),
+            *(assertion.resolved() for assertion in spec.assertions),
+            *(assertion for load in spec.load for assertion in load.asserted()),
         ),
         iterations=spec.max_iterations,
         steps_in_parallel=spec.steps_in_parallel,
@@ -382,27 +423,52 @@ def _resolved(
     )
 
 
+def _build_step(
+    model: ChaosOrchestration, step: Alternative, variant: Strength, when: Condition | None
+) -> ResolvedStep:
+    stage = None
+    if step.search is not None and variant.value is not None:
+        stage = Stage(step.name, step.search.parameter, float(variant.value))
+    return ResolvedStep(
+        name=step.name if variant.value is None else f"{step.name} {variant.value:g}",
+        scenario=step.scenario or ", ".join(fault.type for fault in variant.faults),
+        faults=variant.faults,
+        duration_seconds=step.duration_seconds,
+        delay_before_seconds=step.delay_before_seconds,
+        continue_on_failure=step.continue_on_failure,
+        retries=1 if step.retries is None else step.retries,
+        backoff_seconds=step.backoff,
+        disarm=tuple(model.spec.safety.disarm),
+        stage=stage,
+        pod_rules=rules_of(step, model.spec, model.metadata.namespace or "default"),
+        when=when,
+    )
+
+
 def _inner(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+    """Return the mapping under a key, or an empty one if the value is absent or of another type."""
     value = data.get(key)
     return value if isinstance(value, Mapping) else {}
 
 
-def _check_either(use: Use, spec: Mapping[str, Any]) -> None:
-    """That a spec of any form has steps or a search; `use.path` is its own."""
+def _check_either(context: Use, spec: Mapping[str, Any]) -> None:
+    """Check that a raw spec has either `steps` or `explore`, and that only an exploration sets exploration limits."""
     if spec.get("explore") is not None:
         if "steps" in spec:
-            use.tell(
-                (*use.path, "steps"),
+            context.tell(
+                (*context.path, "steps"),
                 "steps beside explore",
                 FieldConflict("one of them: a search chooses its own faults"),
             )
         return
     if "steps" not in spec:
-        use.tell(
-            (*use.path, "steps"), "nothing", MissingField("this field (What is done, one after another), or explore")
+        context.tell(
+            (*context.path, "steps"),
+            "nothing",
+            MissingField("this field (What is done, one after another), or explore"),
         )
     safety = spec.get("safety")
-    for word in ("customersPercent", "failedRequestsAtMost"):
-        if isinstance(safety, Mapping) and word in safety:
+    for key in ("customersPercent", "failedRequestsAtMost"):
+        if isinstance(safety, Mapping) and key in safety:
             expected = "explore; the fault of a step is limited by its `sample` or `probability`"
-            use.tell((*use.path, "safety", word), "a limit of searches, and steps", FieldConflict(expected))
+            context.tell((*context.path, "safety", key), "a limit of searches, and steps", FieldConflict(expected))

@@ -1,4 +1,4 @@
-"""Checks the assertions of an orchestration against its probes and steps: notes what could never be decided."""
+"""Assertions are checked against the experiment's probes and steps, to reject those that could never be decided."""
 
 from __future__ import annotations
 
@@ -12,40 +12,47 @@ from raftchaos.model.resolved import Claim, Phase, ResolvedAssertion, ResolvedOr
 from raftchaos.model.violations import FieldConflict, UnknownReference
 
 _JUDGED: Final = ("traffic", "health")
-_PAUSE: Final = 5  # seconds without a request that a breaker needs to be recognised
+_PAUSE: Final = 5  # An open circuit breaker is recognized after this long without a request.
 
 
-def check_assertion(use: Use, one: ResolvedAssertion, wanted: ResolvedOrchestration, names: Sequence[str]) -> None:
-    """`names` are those of the probes of the document."""
-    lasts = sum(step.delay_before_seconds + step.duration_seconds for step in wanted.steps)
-    needed = {Claim.DETECTS: one.bound, Claim.BREAKER: one.bound + _PAUSE}.get(one.claim, 0.0)
-    if needed > lasts:
-        found = f"{one.bound:g}, and steps that take {lasts:g} s"
-        use.problems.add(
-            use.origin, (*use.path, str(one.claim)), found, FieldConflict(f"steps of at least {needed:g} s")
+def check_assertion(
+    context: Use, assertion: ResolvedAssertion, experiment: ResolvedOrchestration, probe_names: Sequence[str]
+) -> None:
+    """Report an assertion that could never be decided. `probe_names` lists the probes that the document declares."""
+    total_seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
+    needed_seconds = {Claim.DETECTS: assertion.bound, Claim.BREAKER: assertion.bound + _PAUSE}.get(assertion.claim, 0.0)
+    if needed_seconds > total_seconds:
+        actual = f"{assertion.bound:g}, and steps that take {total_seconds:g} s"
+        context.problems.add(
+            context.origin,
+            (*context.path, str(assertion.claim)),
+            actual,
+            FieldConflict(f"steps of at least {needed_seconds:g} s"),
         )
-    if SUBJECTS[one.claim] != "probe":
+    if SUBJECTS[assertion.claim] != "probe":
         return
-    probe = next((probe for probe in wanted.steady_state if probe.name == one.of and probe.name in names), None)
+    probe = next(
+        (probe for probe in experiment.steady_state if probe.name == assertion.of and probe.name in probe_names), None
+    )
     field = "probe"
-    found = ""
+    actual = ""
     expected = ""
     if probe is None:
-        violation = UnknownReference(tuple(names), "" if names else "a steadyState")
-        use.problems.add(use.origin, (*use.path, field), shown(one.of), violation, word=one.of)
+        violation = UnknownReference(tuple(probe_names), "" if probe_names else "a steadyState")
+        context.problems.add(context.origin, (*context.path, field), shown(assertion.of), violation, word=assertion.of)
         return
-    if one.claim is Claim.DETECTS and probe.type in _JUDGED:
-        found = f"a probe of the type {probe.type}"
+    if assertion.claim is Claim.DETECTS and probe.type in _JUDGED:
+        actual = f"a probe of the type {probe.type}"
         expected = "one that is asked, such as alert or http"
-    elif one.claim is Claim.DETECTS and Phase.CHAOS in probe.during:
-        found = "a probe that aborts the task when it detects a fault"
+    elif assertion.claim is Claim.DETECTS and Phase.CHAOS in probe.during:
+        actual = "a probe that aborts the task when it detects a fault"
         expected = "`during: [before, after]` or `during: [before]` in this probe"
-    elif one.claim is Claim.RECOVERS and Phase.AFTER not in probe.during:
-        found = "a probe that need not hold after the faults"
+    elif assertion.claim is Claim.RECOVERS and Phase.AFTER not in probe.during:
+        actual = "a probe that need not hold after the faults"
         expected = "`after` in the `during` of this probe"
-    elif one.claim is Claim.RECOVERS and one.bound > wanted.recover_within_seconds:
-        field = str(one.claim)
-        expected = f"at most recoverWithinSeconds, which is {wanted.recover_within_seconds:g}"
-        found = f"{one.bound:g}"
-    if found:
-        use.problems.add(use.origin, (*use.path, field), found, FieldConflict(expected))
+    elif assertion.claim is Claim.RECOVERS and assertion.bound > experiment.recover_within_seconds:
+        field = str(assertion.claim)
+        expected = f"at most recoverWithinSeconds, which is {experiment.recover_within_seconds:g}"
+        actual = f"{assertion.bound:g}"
+    if actual:
+        context.problems.add(context.origin, (*context.path, field), actual, FieldConflict(expected))

@@ -1,4 +1,9 @@
-"""Checks `spec.explore`, and makes of it one step, and a steady state that does not see who takes part."""
+"""Validation of `spec.explore`, and its translation into steps and a steady state.
+
+An exploration normally becomes a single step with the fault `explore`. Its participants are expected to fail, so the
+steady state is adjusted to watch only the other requests meanwhile. With `identity: none`, each fault set becomes a
+step of its own instead.
+"""
 
 from __future__ import annotations
 
@@ -27,50 +32,58 @@ from raftchaos.model.weak_spots import NO_HEADER, Candidate, Exploration, Faults
 from raftchaos.records.record import pack, to_plain
 
 STEP: Final = "search"
-"""The name of its step."""
-_OTHERS: Final = "other customers"  # the probe that is added
+_OTHERS: Final = "other customers"
 _ERROR_SHARE: Final = 0.01
-_LOOK: Final = 90.0  # seconds after which a look ends, however few requests it has seen
-_SHORTEST: Final = 20.0  # seconds; it takes half of them to know the endpoints
-_ROOM: Final = limits.CONTROL_FRAME * 3 // 4  # each proxy is told the whole search, and all of a node in one frame
+_LOOK: Final = 90.0  # This applies however few requests have been seen.
+_SHORTEST: Final = 20.0  # Half of this time is needed to learn the endpoints.
+_ROOM: Final = limits.CONTROL_FRAME * 3 // 4
+"""The limit for all copies of an exploration: each proxy gets one, and a node's copies share one control frame."""
 
 
-def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration) -> ResolvedOrchestration | None:
-    """An orchestration that has no steps yet with the search of its spec, whose path `use` has. None if there is a
-    problem."""
-    said = spec.explore
-    before = len(use.problems.found)
-    assert said is not None, "only a search has no steps"
-    for path, found, expected in _beside(spec):
-        use.tell((*use.path, *path), found, FieldConflict(expected))
-    inner = Use(use.origin, (*use.path, "explore"), use.problems)
-    _check_proxies(inner, said)
-    candidates = _candidates(inner, said)
-    if len(use.problems.found) > before:
+def with_search(
+    context: Use, spec: OrchestrationSpec, experiment: ResolvedOrchestration
+) -> ResolvedOrchestration | None:
+    """Add the spec's exploration to an experiment that has no steps yet. Return None if it is invalid.
+
+    `context.path` is the path of the spec.
+    """
+    explore = spec.explore
+    problem_count = len(context.problems.found)
+    assert explore is not None, "only a search has no steps"
+    for path, actual, expected in _beside(spec):
+        context.tell((*context.path, *path), actual, FieldConflict(expected))
+    explore_context = Use(context.origin, (*context.path, "explore"), context.problems)
+    _check_proxies(explore_context, explore)
+    candidates = _candidates(explore_context, explore)
+    if len(context.problems.found) > problem_count:
         return None
-    promised = _promised(wanted.steady_state, said.entry)
+    objectives = _promised(experiment.steady_state, explore.entry)
     percent = spec.safety.customers_percent or (100.0 if spec.load else CUSTOMERS_PERCENT)
     exploration = Exploration(
-        entry=said.entry,
+        entry=explore.entry,
         candidates=candidates,
-        at_once=said.at_once,
-        header=said.identity.lower(),
-        known=_known(inner, said, candidates),
-        error_share=promised["errorShareBelow"],
-        late_ms=promised.get("latency", {}).get("belowMs"),
-        error_texts=tuple(said.error_texts),
+        at_once=explore.at_once,
+        header=explore.identity.lower(),
+        known=_known(explore_context, explore, candidates),
+        error_share=objectives["errorShareBelow"],
+        late_ms=objectives.get("latency", {}).get("belowMs"),
+        error_texts=tuple(explore.error_texts),
         customers_share=percent / 100,
         failures_at_most=spec.safety.failed_requests_at_most or FAILED_REQUESTS,
-        look_only=said.look_only,
+        look_only=explore.look_only,
     )
     if exploration.one_by_one and len(candidates) <= limits.EXPLORE_FAULTS:
-        return _one_by_one(inner, spec, wanted, exploration, promised) if len(use.problems.found) == before else None
-    if len(candidates) > limits.EXPLORE_FAULTS or len(pack(exploration)) * (len(said.proxies) + 1) > _ROOM:
-        found = f"{len(candidates)} faults at {len(said.proxies)} proxies, which is too large a search"
-        use.tell(inner.path, found, SizeLimitExceeded("fewer proxies or faults, or shorter parameters"))
-    if len(use.problems.found) > before:
+        return (
+            _one_by_one(explore_context, spec, experiment, exploration, objectives)
+            if len(context.problems.found) == problem_count
+            else None
+        )
+    if len(candidates) > limits.EXPLORE_FAULTS or len(pack(exploration)) * (len(explore.proxies) + 1) > _ROOM:
+        actual = f"{len(candidates)} faults at {len(explore.proxies)} proxies, which is too large a search"
+        context.tell(explore_context.path, actual, SizeLimitExceeded("fewer proxies or faults, or shorter parameters"))
+    if len(context.problems.found) > problem_count:
         return None
-    seconds = min(wanted.deadline_seconds, _LOOK) if said.look_only else wanted.deadline_seconds
+    seconds = min(experiment.deadline_seconds, _LOOK) if explore.look_only else experiment.deadline_seconds
     step = ResolvedStep(
         STEP,
         EXPLORE,
@@ -79,54 +92,57 @@ def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration
         retries=limits.STEP_RETRIES,
         disarm=tuple(spec.safety.disarm),
     )
-    wanted = replace(wanted, explore=exploration, steps=(step,), deadline_seconds=seconds)
-    if said.look_only:
-        return replace(wanted, steady_state=(), assertions=(), hooks=())
-    return replace(wanted, steady_state=_of_the_others(wanted.steady_state, exploration, promised))
+    experiment = replace(experiment, explore=exploration, steps=(step,), deadline_seconds=seconds)
+    if explore.look_only:
+        return replace(experiment, steady_state=(), assertions=(), hooks=())
+    return replace(experiment, steady_state=_of_the_others(experiment.steady_state, exploration, objectives))
 
 
 def _one_by_one(
-    use: Use,
+    context: Use,
     spec: OrchestrationSpec,
-    wanted: ResolvedOrchestration,
+    experiment: ResolvedOrchestration,
     exploration: Exploration,
-    promised: Mapping[str, Any],
+    objectives: Mapping[str, Any],
 ) -> ResolvedOrchestration | None:
-    """A step for each set, and a steady state that sees the customers during all of them."""
+    """Add a step for each fault set, and make sure that a probe watches the entry's traffic during all of them."""
     assert spec.explore is not None
-    sets = list(islice(sets_of(exploration), limits.STEPS + 1))
-    if not 0 < len(sets) <= limits.STEPS:
-        found = f"more than {limits.STEPS} sets of faults to try one after another"
+    fault_sets = list(islice(sets_of(exploration), limits.STEPS + 1))
+    if not 0 < len(fault_sets) <= limits.STEPS:
+        actual = f"more than {limits.STEPS} sets of faults to try one after another"
         expected = "fewer proxies or faults, a lower atOnce, or a header that services pass on as identity"
-        if sets:
-            use.tell(use.path, found, SizeLimitExceeded(expected))
+        if fault_sets:
+            context.tell(context.path, actual, SizeLimitExceeded(expected))
         else:
-            use.tell(use.path, "only known faults", FieldConflict("at least one fault to try"))
+            context.tell(context.path, "only known faults", FieldConflict("at least one fault to try"))
         return None
-    probes = wanted.steady_state
-    at_entry = (
-        one for one in probes if one.type == traffic.PROBE.type and one.parameters.get("proxy") == exploration.entry
+    probes = experiment.steady_state
+    entry_probes = (
+        probe
+        for probe in probes
+        if probe.type == traffic.PROBE.type and probe.parameters.get("proxy") == exploration.entry
     )
-    if all(Phase.CHAOS not in one.during for one in at_entry):
-        probes = (*probes, _at_entry("customers", probes, exploration, promised))
-    needed = max(shortest_stage(one) for one in probes if Phase.CHAOS in one.during)
-    seconds = spec.explore.duration_seconds or max(SET_SECONDS, needed)
-    if seconds < needed:
-        found = f"{seconds:g}: too short to show what the service survives"
-        use.tell(
-            (*use.path, "durationSeconds"),
-            found,
-            FieldConflict(f"at least {needed:g}, or probes with fewer hiccupSeconds"),
+    if all(Phase.CHAOS not in probe.during for probe in entry_probes):
+        probes = (*probes, _at_entry("customers", probes, exploration, objectives))
+    needed_seconds = max(shortest_stage(probe) for probe in probes if Phase.CHAOS in probe.during)
+    seconds = spec.explore.duration_seconds or max(SET_SECONDS, needed_seconds)
+    if seconds < needed_seconds:
+        actual = f"{seconds:g}: too short to show what the service survives"
+        context.tell(
+            (*context.path, "durationSeconds"),
+            actual,
+            FieldConflict(f"at least {needed_seconds:g}, or probes with fewer hiccupSeconds"),
         )
         return None
-    candidates = tuple(replace(one, everybody=False) for one in exploration.candidates)  # these do not take turns
+    # Every fault affects all requests here, so global faults need no special treatment.
+    candidates = tuple(replace(candidate, everybody=False) for candidate in exploration.candidates)
     exploration = replace(exploration, candidates=candidates, customers_share=1.0)
-    steps = tuple(step_of(exploration, faults, seconds, tuple(spec.safety.disarm)) for faults in sets)
-    return replace(wanted, explore=exploration, steps=steps, steady_state=probes)
+    steps = tuple(step_of(exploration, faults, seconds, tuple(spec.safety.disarm)) for faults in fault_sets)
+    return replace(experiment, explore=exploration, steps=steps, steady_state=probes)
 
 
 def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
-    """What a document says that a search cannot do: where, what was found, and what is expected."""
+    """Yield (path, actual, expected) for each setting that is incompatible with an exploration."""
     nodes = spec.target_nodes
     safety = spec.safety
     rules: tuple[tuple[object, Path, str, str], ...] = (
@@ -161,153 +177,179 @@ def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
             f"at most {limits.STEP_DURATION:g}, a day",
         ),
     )
-    yield from ((path, f"{found}, and a search", expected) for wrong, path, found, expected in rules if wrong)
+    yield from (
+        (path, f"{actual}, and a search", expected) for is_violated, path, actual, expected in rules if is_violated
+    )
     assert spec.explore is not None
-    said = spec.explore
-    if said.identity.lower() == NO_HEADER:
+    explore = spec.explore
+    if explore.identity.lower() == NO_HEADER:
         header_rules: tuple[tuple[object, Path, str], ...] = (
             ((safety.customers_percent or 100) < 100, ("safety", "customersPercent"), "100: all get the same faults"),
-            (said.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
-            (said.look_only, ("explore", "lookOnly"), "a header to look for"),
+            (explore.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
+            (explore.look_only, ("explore", "lookOnly"), "a header to look for"),
         )
         yield from (
-            (path, "this field, and identity: none", expected) for wrong, path, expected in header_rules if wrong
+            (path, "this field, and identity: none", expected)
+            for is_violated, path, expected in header_rules
+            if is_violated
         )
         return
     if safety.deadline_seconds < _SHORTEST:
-        found = f"{safety.deadline_seconds:g}: too short for any search"
-        yield ("safety", "deadlineSeconds"), found, f"at least {_SHORTEST:g}; most need some minutes"
-    if said.duration_seconds is not None:
+        actual = f"{safety.deadline_seconds:g}: too short for any search"
+        yield ("safety", "deadlineSeconds"), actual, f"at least {_SHORTEST:g}; most need some minutes"
+    if explore.duration_seconds is not None:
         yield ("explore", "durationSeconds"), "a duration, and a header", "identity: none, or safety.deadlineSeconds"
     for index, probe in enumerate(spec.steady_state):
         if probe.during == ["chaos"] and _sees_participants(probe.type, probe.parameters, probe.expect, spec.explore):
-            found = "chaos alone, and a probe that also counts the requests that take part"
-            yield ("steadyState", index, "during"), found, "before or after, or errors and latency at the entry"
+            actual = "chaos alone, and a probe that also counts the requests that take part"
+            yield ("steadyState", index, "during"), actual, "before or after, or errors and latency at the entry"
 
 
-def _check_proxies(use: Use, said: Explore) -> None:
-    if said.entry in said.proxies:
-        path = (*use.path, "proxies", said.proxies.index(said.entry))
-        use.tell(
-            path, f"{said.entry}, which is the entry", FieldConflict("only the proxies of what the service depends on")
+def _check_proxies(context: Use, explore: Explore) -> None:
+    if explore.entry in explore.proxies:
+        path = (*context.path, "proxies", explore.proxies.index(explore.entry))
+        context.tell(
+            path,
+            f"{explore.entry}, which is the entry",
+            FieldConflict("only the proxies of what the service depends on"),
         )
-    lists: list[tuple[Path, list[str]]] = [(("everybody",), said.everybody)]
-    lists += [(("faults", index, "proxies"), fault.proxies) for index, fault in enumerate(said.faults)]
-    for path, names in lists:
+    proxy_lists: list[tuple[Path, list[str]]] = [(("everybody",), explore.everybody)]
+    proxy_lists += [(("faults", index, "proxies"), fault.proxies) for index, fault in enumerate(explore.faults)]
+    for path, names in proxy_lists:
         for index, name in enumerate(names):
-            if name not in said.proxies:
-                violation = UnknownReference(tuple(said.proxies), "a name in explore.proxies")
-                use.tell((*use.path, *path, index), shown(name), violation, word=name)
+            if name not in explore.proxies:
+                violation = UnknownReference(tuple(explore.proxies), "a name in explore.proxies")
+                context.tell((*context.path, *path, index), shown(name), violation, word=name)
 
 
-def _candidates(use: Use, said: Explore) -> tuple[Candidate, ...]:
-    """Proxy by proxy, each kind of fault."""
-    kinds = said.faults or DEFAULT_FAULTS
-    path = (*use.path, "faults")
-    written = [{"type": kind.type, "parameters": kind.parameters} for kind in kinds]
-    faults = scenario_faults(Use(use.origin, path, use.problems), written)
+def _candidates(context: Use, explore: Explore) -> tuple[Candidate, ...]:
+    """Return a candidate for each kind of fault at each proxy, ordered by proxy."""
+    kinds = explore.faults or DEFAULT_FAULTS
+    path = (*context.path, "faults")
+    raw_faults = [{"type": kind.type, "parameters": kind.parameters} for kind in kinds]
+    faults = scenario_faults(Use(context.origin, path, context.problems), raw_faults)
     if faults is None:
         return ()
     for index, (kind, fault) in enumerate(zip(kinds, faults, strict=True)):
         if kind.name in [other.name for other in kinds[:index]]:
-            use.tell((*path, index, "name"), f"{shown(kind.name)} again", DuplicateName("each name of a fault once"))
-        everybody = said.identity.lower() == NO_HEADER or set(kind.proxies or said.proxies) <= set(said.everybody)
-        if violation := validate_candidate(fault.type, fault.parameters, is_global=everybody):
-            use.tell((*path, index), f"the fault {kind.name} of the type {fault.type}", violation)
-    for index, proxy in enumerate(said.proxies):
+            context.tell(
+                (*path, index, "name"), f"{shown(kind.name)} again", DuplicateName("each name of a fault once")
+            )
+        proxies = set(kind.proxies or explore.proxies)
+        is_global = explore.identity.lower() == NO_HEADER or proxies <= set(explore.everybody)
+        if violation := validate_candidate(fault.type, fault.parameters, is_global=is_global):
+            context.tell((*path, index), f"the fault {kind.name} of the type {fault.type}", violation)
+    for index, proxy in enumerate(explore.proxies):
         if all(kind.proxies and proxy not in kind.proxies for kind in kinds):
-            use.tell(
-                (*use.path, "proxies", index), f"{proxy}, which gets no fault", FieldConflict("a fault for each proxy")
+            context.tell(
+                (*context.path, "proxies", index),
+                f"{proxy}, which gets no fault",
+                FieldConflict("a fault for each proxy"),
             )
     return tuple(
-        _candidate(proxy, kind, fault, everybody=proxy in said.everybody)
-        for proxy in said.proxies
+        _candidate(proxy, kind, fault, is_global=proxy in explore.everybody)
+        for proxy in explore.proxies
         for kind, fault in zip(kinds, faults, strict=True)
-        if proxy in (kind.proxies or said.proxies)
+        if proxy in (kind.proxies or explore.proxies)
     )
 
 
-def _candidate(proxy: str, kind: DrawnFault, fault: ResolvedFault, *, everybody: bool) -> Candidate:
-    if everybody and fault.type == "http_error":  # most of them do not speak HTTP
+def _candidate(proxy: str, kind: DrawnFault, fault: ResolvedFault, *, is_global: bool) -> Candidate:
+    if is_global and fault.type == "http_error":  # Most proxies with global faults do not carry HTTP.
         fault = ResolvedFault("reset_peer", {})
     complete = read(FAULTS[fault.type].parameters, fault.parameters).complete()
-    parameters = {word: value for word, value in complete.items() if word != "probability"}
-    return Candidate(proxy, kind.name, fault.type, parameters, everybody)
+    parameters = {key: value for key, value in complete.items() if key != "probability"}
+    return Candidate(proxy, kind.name, fault.type, parameters, is_global)
 
 
-def _known(use: Use, said: Explore, candidates: Sequence[Candidate]) -> tuple[Faults, ...]:
-    places = {f"{one.proxy}.{one.name}": place for place, one in enumerate(candidates)}
-    found: dict[Faults, None] = {}
-    for index, names in enumerate(said.known):
-        path = (*use.path, "known", index)
-        for inner, name in enumerate(names):
-            if name not in places:
-                use.tell((*path, inner), shown(name), UnknownReference(tuple(places), "PROXY.FAULT"), word=name)
-        faults = tuple(sorted(places[name] for name in names if name in places))
-        if len({candidates[place].proxy for place in faults}) < len(faults):
-            use.tell(
+def _known(context: Use, explore: Explore, candidates: Sequence[Candidate]) -> tuple[Faults, ...]:
+    """Convert the accepted weak spots from `PROXY.FAULT` names to fault sets."""
+    indexes_by_name = {
+        f"{candidate.proxy}.{candidate.name}": fault_index for fault_index, candidate in enumerate(candidates)
+    }
+    fault_sets: dict[Faults, None] = {}
+    for index, names in enumerate(explore.known):
+        path = (*context.path, "known", index)
+        for position, name in enumerate(names):
+            if name not in indexes_by_name:
+                context.tell(
+                    (*path, position), shown(name), UnknownReference(tuple(indexes_by_name), "PROXY.FAULT"), word=name
+                )
+        faults = tuple(sorted(indexes_by_name[name] for name in names if name in indexes_by_name))
+        if len({candidates[fault_index].proxy for fault_index in faults}) < len(faults):
+            context.tell(
                 path,
                 " and ".join(names),
                 FieldConflict("at most one fault of each proxy; each weak spot is a list of its own"),
             )
-        found[faults] = None
-    return tuple(found)
+        fault_sets[faults] = None
+    return tuple(fault_sets)
 
 
-# ---- the steady state
+# The steady state of an exploration
 
 
 def _promised(probes: Sequence[ResolvedProbe], entry: str) -> dict[str, Any]:
-    """`errorShareBelow` and, if there is one, `latency`: as the entry's traffic is to be, else that of a load, else all
-    traffic. What is promised of one endpoint, or behind the entry, says nothing about all customers."""
-    ranks = [("proxy", entry), ("load", None), (None, None)]
-    asked = [probe for probe in probes if probe.type == traffic.PROBE.type]
+    """Return the objectives for requests at the entry: `errorShareBelow` and, if a probe sets it, `latency`.
+
+    They come from the traffic probes of the entry, or else of a load, or else of all traffic. Probes of a single
+    endpoint or of a proxy behind the entry are ignored, because they do not describe all customers.
+    """
+    precedence = [("proxy", entry), ("load", None), (None, None)]
+    traffic_probes = [probe for probe in probes if probe.type == traffic.PROBE.type]
     ordered = [
         probe
-        for word, value in ranks
-        for probe in asked
-        if next(iter(probe.parameters), None) == word and value in (None, probe.parameters.get("proxy"))
+        for key, value in precedence
+        for probe in traffic_probes
+        if next(iter(probe.parameters), None) == key and value in (None, probe.parameters.get("proxy"))
     ]
-    promised: dict[str, Any] = {"errorShareBelow": _ERROR_SHARE}
+    objectives: dict[str, Any] = {"errorShareBelow": _ERROR_SHARE}
     for probe in reversed(ordered):
-        promised |= {word: probe.expect[word] for word in ("errorShareBelow", "latency") if word in probe.expect}
-    return promised
+        objectives |= {key: probe.expect[key] for key in ("errorShareBelow", "latency") if key in probe.expect}
+    return objectives
 
 
 def _sees_participants(
     type_: str, parameters: Mapping[str, Any], expect: Mapping[str, Any], search: Explore | Exploration | None
 ) -> bool:
-    """Only the entry leaves out the requests that have drawn a fault, and they are missing from its throughput."""
+    """Return whether a probe's result would be distorted by the participants.
+
+    Only the entry excludes participants from its counts, and even there they are missing from the throughput.
+    """
     if type_ != traffic.PROBE.type:
         return type_ == health.PROBE.type
     return search is None or parameters.get("proxy") != search.entry or "requestsPerSecondAbove" in expect
 
 
 def _of_the_others(
-    probes: Sequence[ResolvedProbe], exploration: Exploration, promised: Mapping[str, Any]
+    probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
 ) -> tuple[ResolvedProbe, ...]:
-    """The probes, with one of the entry's traffic if they have none. Requests that take part are meant to fail, so what
-    counts them holds only before and after the search. If all take part, there are no others to watch meanwhile."""
-    found = []
-    guarded = False
+    """Adjust the probes so that only non-participants are watched during the exploration.
+
+    Participants are expected to fail, so probes that count them apply only before and after. A probe of the entry's
+    traffic is added if there is none. If all requests take part, no traffic probe applies meanwhile.
+    """
+    adjusted = []
+    has_entry_probe = False
     for probe in probes:
-        sees = _sees_participants(probe.type, probe.parameters, probe.expect, exploration)
-        guarded |= probe.type == traffic.PROBE.type and not sees
-        found.append(_not_meanwhile(probe) if sees else probe)
-    if not guarded:
-        found.append(_at_entry(_OTHERS, probes, exploration, promised))
+        sees_participants = _sees_participants(probe.type, probe.parameters, probe.expect, exploration)
+        has_entry_probe |= probe.type == traffic.PROBE.type and not sees_participants
+        adjusted.append(_not_meanwhile(probe) if sees_participants else probe)
+    if not has_entry_probe:
+        adjusted.append(_at_entry(_OTHERS, probes, exploration, objectives))
     if exploration.customers_share < 1:
-        return tuple(found)
-    return tuple(_not_meanwhile(probe) if probe.type == traffic.PROBE.type else probe for probe in found)
+        return tuple(adjusted)
+    return tuple(_not_meanwhile(probe) if probe.type == traffic.PROBE.type else probe for probe in adjusted)
 
 
 def _at_entry(
-    name: str, probes: Sequence[ResolvedProbe], exploration: Exploration, promised: Mapping[str, Any]
+    name: str, probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
 ) -> ResolvedProbe:
-    """A probe of the entry's traffic, with a name that none of these has."""
+    """Return a probe of the entry's traffic. Apostrophes are appended to its name until that is unique."""
     names = {probe.name for probe in probes}
-    own = next(one for count in range(len(names) + 1) if (one := name + "'" * count) not in names)
-    return ResolvedProbe(own, traffic.PROBE.type, {"proxy": exploration.entry}, dict(promised))
+    while name in names:
+        name += "'"
+    return ResolvedProbe(name, traffic.PROBE.type, {"proxy": exploration.entry}, dict(objectives))
 
 
 def _not_meanwhile(probe: ResolvedProbe) -> ResolvedProbe:

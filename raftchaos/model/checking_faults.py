@@ -1,4 +1,8 @@
-"""Checks the parameters of faults, after those of a step have replaced those of its scenario."""
+"""Validation and resolution of the faults in scenarios and steps.
+
+A step names a fault type or a scenario, or lists its faults inline. Its parameters override those of the scenario, and
+the merged parameters are validated against the model of each fault type.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +27,14 @@ from raftchaos.model.violations import FieldConflict, InvalidValue, UnknownField
 from raftchaos.records.record import is_plain
 
 Scenarios = Mapping[str, tuple[ResolvedFault, ...] | None]
-"""The scenarios of the files by name; None for one that has problems of its own, which are reported where it is
-defined."""
+"""The faults of each ChaosScenario by name. An invalid scenario maps to None, and is reported where it is defined."""
 
 _OF_PODS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
-"""What is said with the pods, though other tools have it beside the fault."""
+"""The correct location of settings that belong to `targetPods`, but that other tools treat as fault parameters."""
 
 
 class Use(Struct, frozen=True):
-    """A list of faults or a step in a document, and where problems with it are told."""
+    """The part of a document that is being validated, and the collection that receives its problems."""
 
     origin: Origin
     path: Path
@@ -39,173 +42,196 @@ class Use(Struct, frozen=True):
 
     @property
     def tell(self) -> Tell:
-        """Takes problems of this document."""
+        """A callback that records a problem in this document."""
         return partial(self.problems.add, self.origin)
 
 
-def scenario_faults(use: Use, faults: Sequence[object], *, in_pods: bool = False) -> tuple[ResolvedFault, ...] | None:
-    """The faults of a ChaosScenario, or of a step, whose pods say where; `use.path` is that of the list. None if any
-    of them has a problem."""
+def scenario_faults(
+    context: Use, faults: Sequence[object], *, in_pods: bool = False
+) -> tuple[ResolvedFault, ...] | None:
+    """Validate the list of faults at `context.path`, in a scenario or a step. Return None if any fault is invalid.
+
+    With `in_pods`, the faults need not name a target, because the step's pods are the target.
+    """
     resolved: list[ResolvedFault] = []
-    before = len(use.problems.found)
+    problem_count = len(context.problems.found)
     for index, fault in enumerate(faults):
         if not isinstance(fault, Mapping) or not isinstance(fault.get("type"), str):
-            continue  # told by the check of the document's form
-        path = (*use.path, index)
+            continue  # Structural validation reports this.
+        path = (*context.path, index)
         type_ = fault["type"]
         parameters = fault.get("parameters", {})
         if type_ not in FAULTS:
-            use.problems.add(
-                use.origin,
+            context.problems.add(
+                context.origin,
                 (*path, "type"),
                 f"the unknown fault {quote_name(type_)}",
                 UnknownReference(tuple(FAULTS)),
                 word=type_,
             )
         elif isinstance(parameters, Mapping):
-            own = with_values(use, (*path, "parameters"), parameters)
-            _unknown_parameters(use, (*path, "parameters"), own, [type_])
-            known = {key: value for key, value in own.items() if key in words_of(FAULTS[type_].parameters)}
-            whole = FAULTS[type_].parameters.all_inside(known) if in_pods else known
+            given = with_values(context, (*path, "parameters"), parameters)
+            _unknown_parameters(context, (*path, "parameters"), given, [type_])
+            declared = {key: value for key, value in given.items() if key in words_of(FAULTS[type_].parameters)}
+            effective = FAULTS[type_].parameters.all_inside(declared) if in_pods else declared
             if (
-                _validated(use, (*path, "parameters"), type_, whole) is not None
-                # What the author wrote, without defaults, so that a step can still lay its own over it.
-                and are_plain(use, (*path, "parameters"), known)
+                _validated(context, (*path, "parameters"), type_, effective) is not None
+                # Defaults are not stored, so that a step can still override the author's parameters.
+                and are_plain(context, (*path, "parameters"), declared)
             ):
-                resolved.append(ResolvedFault(type_, known))
-    return tuple(resolved) if len(use.problems.found) == before and len(resolved) == len(faults) else None
+                resolved.append(ResolvedFault(type_, declared))
+    return tuple(resolved) if len(context.problems.found) == problem_count and len(resolved) == len(faults) else None
 
 
-def step_faults(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
-    """The faults of a step with complete parameters, `use.path` being that of the step. None if there is a problem."""
+def step_faults(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
+    """Return the faults of the raw step at `context.path` with complete parameters, or None if it is invalid."""
     name = step.get("scenario")
     inline = step.get("faults")
     parameters = step.get("parameters", {})
     if not (isinstance(inline, list) or (isinstance(name, str) and name)) or not isinstance(parameters, Mapping):
-        return None  # told by the check of the document's form
-    path = (*use.path, "parameters")
-    before = len(use.problems.found)
-    own = with_values(use, path, parameters)
-    in_pods = any(step.get(name) for name in PODS)
+        return None  # Structural validation reports this.
+    path = (*context.path, "parameters")
+    problem_count = len(context.problems.found)
+    overrides = with_values(context, path, parameters)
+    in_pods = any(step.get(field) for field in PODS)
     if isinstance(inline, list):
-        faults = scenario_faults(Use(use.origin, (*use.path, "faults"), use.problems), inline, in_pods=in_pods)
+        faults = scenario_faults(
+            Use(context.origin, (*context.path, "faults"), context.problems), inline, in_pods=in_pods
+        )
     else:
-        faults = _look_up(use, str(name), scenarios)
+        faults = _look_up(context, str(name), scenarios)
     if faults is None:
         return None
-    _unknown_parameters(use, path, own, [fault.type for fault in faults], _OF_PODS if in_pods else {})
+    _unknown_parameters(context, path, overrides, [fault.type for fault in faults], _OF_PODS if in_pods else {})
     resolved: list[ResolvedFault] = []
     for fault in faults:
         model = FAULTS[fault.type].parameters
-        mine = {key: value for key, value in own.items() if key in words_of(model)}
-        mine = model.merged(fault.parameters, mine)
+        fault_parameters = {key: value for key, value in overrides.items() if key in words_of(model)}
+        fault_parameters = model.merged(fault.parameters, fault_parameters)
         if in_pods:
-            mine = _in_pods(use, path, fault.type, mine)
+            fault_parameters = _in_pods(context, path, fault.type, fault_parameters)
         elif model.only_in_pods:
-            use.problems.add(
-                use.origin, use.path, f"{fault.type}, and no pods", FieldConflict("targetPods or targetServices")
+            context.problems.add(
+                context.origin,
+                context.path,
+                f"{fault.type}, and no pods",
+                FieldConflict("targetPods or targetServices"),
             )
-        elif mine.get("calls"):
-            use.problems.add(
-                use.origin, (*path, "calls"), "calls, and no pods", FieldConflict("targetPods; on a node, `proxy`")
+        elif fault_parameters.get("calls"):
+            context.problems.add(
+                context.origin, (*path, "calls"), "calls, and no pods", FieldConflict("targetPods; on a node, `proxy`")
             )
-        complete = _validated(use, path, fault.type, mine)
-        if complete is not None and are_plain(use, path, complete):
+        complete = _validated(context, path, fault.type, fault_parameters)
+        if complete is not None and are_plain(context, path, complete):
             resolved.append(ResolvedFault(fault.type, complete, FAULTS[fault.type].kind == "oneShot"))
-    return tuple(resolved) if len(use.problems.found) == before else None
+    return tuple(resolved) if len(context.problems.found) == problem_count else None
 
 
-def _in_pods(use: Use, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
-    """The parameters of a fault that is done to pods. These say where; without a selection all their processes are
-    meant."""
+def _in_pods(context: Use, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
+    """Check that a fault can target pods, and return its parameters for that case.
+
+    The parameters must not name a target of their own. Without a process selection, the fault affects all processes of
+    the pods.
+    """
     model = FAULTS[type_].parameters
     if not model.in_pods:
-        can = [name for name in FAULTS if FAULTS[name].parameters.in_pods]
-        use.problems.add(
-            use.origin, use.path, f"{type_}, which cannot be done to pods", FieldConflict(format_choices(can))
+        supported_types = [name for name in FAULTS if FAULTS[name].parameters.in_pods]
+        context.problems.add(
+            context.origin,
+            context.path,
+            f"{type_}, which cannot be done to pods",
+            FieldConflict(format_choices(supported_types)),
         )
-    if type_ == "tls_handshake" and not parameters.get("calls"):  # the certificates of pods are their own
-        use.problems.add(
-            use.origin, path, f"{type_} on the ports of pods", FieldConflict("`calls`, a host that they call")
+    if type_ == "tls_handshake" and not parameters.get("calls"):  # Pods have their own certificates.
+        context.problems.add(
+            context.origin, path, f"{type_} on the ports of pods", FieldConflict("`calls`, a host that they call")
         )
     for name in WHERE:
         if name in parameters:
             expected = _OF_PODS.get(
                 name, "`calls`, a host that they call" if name == "proxy" else "no such parameter here"
             )
-            use.problems.add(use.origin, (*path, name), "another place than the pods", FieldConflict(expected))
+            context.problems.add(context.origin, (*path, name), "another place than the pods", FieldConflict(expected))
     return model.all_inside(parameters)
 
 
-def _look_up(use: Use, name: str, scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
+def _look_up(context: Use, name: str, scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
     if name in FAULTS:
         return (ResolvedFault(name, {}),)
     if name in scenarios:
         return scenarios[name]
     if name in BUILT_IN:
         return BUILT_IN[name]
-    known = [*FAULTS, *scenarios, *(built_in for built_in in BUILT_IN if built_in not in scenarios)]
-    use.problems.add(
-        use.origin,
-        (*use.path, "scenario"),
+    valid_names = [*FAULTS, *scenarios, *(built_in for built_in in BUILT_IN if built_in not in scenarios)]
+    context.problems.add(
+        context.origin,
+        (*context.path, "scenario"),
         f"the unknown scenario {quote_name(name)}",
-        UnknownReference(tuple(known), "a fault type, a built-in scenario or a ChaosScenario of the same files"),
+        UnknownReference(tuple(valid_names), "a fault type, a built-in scenario or a ChaosScenario of the same files"),
         word=name,
     )
     return None
 
 
 def _unknown_parameters(
-    use: Use,
+    context: Use,
     path: Path,
     parameters: Mapping[str, Any],
     types: list[str],
-    elsewhere: Mapping[str, str] = MappingProxyType({}),
+    relocated: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """`elsewhere` says where else parameters are written, by their names."""
-    known = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
+    """Report parameters that none of the fault types has. `relocated` gives the correct location of some of them."""
+    valid_keys = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
     for key in parameters:
-        if key not in known:
-            what = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
-            if key in elsewhere:
-                use.problems.add(use.origin, (*path, key), what, UnknownField((), elsewhere[key]))
+        if key not in valid_keys:
+            actual = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
+            if key in relocated:
+                context.problems.add(context.origin, (*path, key), actual, UnknownField((), relocated[key]))
             else:
-                use.problems.add(use.origin, (*path, key), what, UnknownField(known), word=key)
+                context.problems.add(context.origin, (*path, key), actual, UnknownField(valid_keys), word=key)
 
 
-def _validated(use: Use, path: Path, type_: str, parameters: Mapping[str, Any]) -> dict[str, Any] | None:
-    found = fitted(FAULTS[type_].parameters, parameters, use.tell, path)
-    return None if found is None else found.complete()
+def _validated(context: Use, path: Path, type_: str, parameters: Mapping[str, Any]) -> dict[str, Any] | None:
+    model = fitted(FAULTS[type_].parameters, parameters, context.tell, path)
+    return None if model is None else model.complete()
 
 
-def are_plain(use: Use, path: Path, parameters: Mapping[str, Any]) -> bool:
-    """Whether the log can hold these parameters; a plug-in or the body of a message may be given any number."""
-    strange = [key for key, value in parameters.items() if not is_plain({key: value}, limits.DOCUMENT_DEPTH)]
-    for key in strange:
-        use.problems.add(
-            use.origin,
+def are_plain(context: Use, path: Path, parameters: Mapping[str, Any]) -> bool:
+    """Report parameters that the replicated log cannot store, and return whether there are none.
+
+    The parameters of a plug-in and the body of a message are untyped, so they can contain any number.
+    """
+    invalid_keys = [key for key, value in parameters.items() if not is_plain({key: value}, limits.DOCUMENT_DEPTH)]
+    for key in invalid_keys:
+        context.problems.add(
+            context.origin,
             (*path, key),
             "a number that is not finite or needs more than 64 bits",
             InvalidValue("another one"),
         )
-    return not strange
+    return not invalid_keys
 
 
-def with_values(use: Use, path: Path, parameters: Mapping[str, Any], message: str | None = "body") -> dict[str, Any]:
-    """The parameters that have a value. Only headers may refer to one instead. A name with nothing after it is refused:
-    `hosts:` would else mean every host. Only what is sent as the `message` may hold anything."""
-    plain: dict[str, Any] = {}
+def with_values(
+    context: Use, path: Path, parameters: Mapping[str, Any], body_key: str | None = "body"
+) -> dict[str, Any]:
+    """Report parameters that contain a null or a secret reference (`valueFrom`), and return the others.
+
+    Nulls are rejected because an empty `hosts:` would otherwise select every host. They are allowed only inside the
+    parameter named by `body_key`, which is sent as it is. Secret references are allowed only in `headers`.
+    """
+    accepted: dict[str, Any] = {}
     for key, value in parameters.items():
-        empties = nulls(value, (*path, key)) if key != message or value is None else ()
+        null_paths = nulls(value, (*path, key)) if key != body_key or value is None else ()
         if key != "headers" and _refers(value):
             expected = "a plain value: only headers of probes and hooks can be secrets of a peer"
-            use.problems.add(use.origin, (*path, key), "valueFrom", InvalidValue(expected))
-        elif places := list(empties):
-            for place in places:
-                use.problems.add(use.origin, place, shown(None), A_VALUE)
+            context.problems.add(context.origin, (*path, key), "valueFrom", InvalidValue(expected))
+        elif invalid_paths := list(null_paths):
+            for null_path in invalid_paths:
+                context.problems.add(context.origin, null_path, shown(None), A_VALUE)
         else:
-            plain[key] = value
-    return plain
+            accepted[key] = value
+    return accepted
 
 
 def _refers(value: object) -> bool:

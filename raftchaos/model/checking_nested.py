@@ -1,4 +1,4 @@
-"""Steps that stand for all steps of another orchestration."""
+"""A step with the field `orchestration` is replaced by all steps of that other, *nested* experiment."""
 
 from __future__ import annotations
 
@@ -15,66 +15,74 @@ from raftchaos.model.strengths import Strength
 from raftchaos.model.violations import FieldConflict, SizeLimitExceeded, UnknownReference
 
 _BESIDE: Final = frozenset({"name", "orchestration", "when", "else"})
+"""The fields that a step may have if it refers to another experiment."""
 _SAID: Final = frozenset({"description", "variables", "steps"})
+"""The fields that the spec of a nested experiment may have."""
 
 
 class Inner(NamedTuple):
-    """An orchestration as a step of others."""
+    """An experiment as seen by others that use it as a step."""
 
     steps: tuple[ResolvedStep, ...]
-    """Empty if it has a problem, which is told where it stands."""
+    """The experiment's steps. Empty if it is invalid, which is reported where it is defined."""
     more: str = ""
-    """What it says that only the outermost one may."""
+    """The comma-separated fields that it uses although only a top-level experiment may."""
 
 
 Inners = Mapping[str, Inner]
 
 
 def inner_of(spec: Mapping[str, Any], resolved: ResolvedOrchestration | None) -> Inner:
-    """What an orchestration is as a step."""
+    """Return the view of an experiment that others need in order to use it as a step."""
     if resolved is None:
         return Inner(())
-    more = [word for word in spec if word not in _SAID]
+    forbidden = [key for key in spec if key not in _SAID]
     conditions = ["when"] if any(step.when for step in resolved.steps) else []
-    return Inner(resolved.steps, ", ".join([*more, *conditions]))
+    return Inner(resolved.steps, ", ".join([*forbidden, *conditions]))
 
 
 def names_in(spec: Mapping[str, Any]) -> set[str]:
-    """The orchestrations that are steps of this one."""
-    named = (step.get("orchestration") for _, step in entries(spec, "steps"))
-    return {name for name in named if isinstance(name, str)}
+    """Return the names of the experiments that a raw spec uses as steps."""
+    references = (step.get("orchestration") for _, step in entries(spec, "steps"))
+    return {name for name in references if isinstance(name, str)}
 
 
-def inner_steps(use: Use, step: Mapping[str, Any], inners: Inners) -> list[Strength] | None:
-    """The steps of another orchestration in the place of one, `use.path` being that of the step. None if there is a
-    problem."""
+def inner_steps(context: Use, step: Mapping[str, Any], nested: Inners) -> list[Strength] | None:
+    """Return the faults of each step of the experiment that a raw step refers to, or None if there is a problem."""
     name = step["orchestration"]
-    path = (*use.path, "orchestration")
-    if more := [word for word in step if word not in _BESIDE]:
-        use.problems.add(
-            use.origin, use.path, ", ".join(more), FieldConflict("nothing beside orchestration but name, when and else")
+    path = (*context.path, "orchestration")
+    if extra_keys := [key for key in step if key not in _BESIDE]:
+        context.problems.add(
+            context.origin,
+            context.path,
+            ", ".join(extra_keys),
+            FieldConflict("nothing beside orchestration but name, when and else"),
         )
         return None
-    if name not in inners:
-        requirement = "a ChaosOrchestration of the same files" if inners else "one of the same files"
-        violation = UnknownReference(tuple(inners), requirement)
-        use.problems.add(use.origin, path, f"the unknown orchestration {name}", violation, word=name)
+    if name not in nested:
+        requirement = "a ChaosOrchestration of the same files" if nested else "one of the same files"
+        violation = UnknownReference(tuple(nested), requirement)
+        context.problems.add(context.origin, path, f"the unknown orchestration {name}", violation, word=name)
         return None
-    found = inners[name]
-    if found.more:
-        told = f"{name}, which says {found.more}"
-        use.problems.add(use.origin, path, told, FieldConflict("one that says only steps: all else is said here"))
+    experiment = nested[name]
+    if experiment.more:
+        actual = f"{name}, which says {experiment.more}"
+        context.problems.add(
+            context.origin, path, actual, FieldConflict("one that says only steps: all else is said here")
+        )
         return None
-    return [Strength(step.faults, None) for step in found.steps] or None
+    return [Strength(step.faults, None) for step in experiment.steps] or None
 
 
 def within(name: str, step: ResolvedStep, disarm: tuple[str, ...], when: Condition | None) -> ResolvedStep:
-    """A step of another orchestration in the place of the step `name`."""
+    """Return a step of a nested experiment as it runs in place of the outer step `name`."""
     return replace(step, name=f"{name}: {step.name}", disarm=disarm, when=when)
 
 
-def check_number(use: Use, count: int) -> None:
-    """Refuses more steps than an orchestration may have; `use.path` is that of the spec."""
+def check_number(context: Use, count: int) -> None:
+    """Check the number of steps after nested experiments are expanded. `context.path` is the path of the spec."""
     if count > limits.STEPS:
-        found = f"{count} steps, those of other orchestrations among them"
-        use.problems.add(use.origin, (*use.path, "steps"), found, SizeLimitExceeded(f"at most {limits.STEPS}"))
+        actual = f"{count} steps, those of other orchestrations among them"
+        context.problems.add(
+            context.origin, (*context.path, "steps"), actual, SizeLimitExceeded(f"at most {limits.STEPS}")
+        )

@@ -1,4 +1,4 @@
-"""Checks what an orchestration does to pods of Kubernetes instead of nodes."""
+"""A step targets the Kubernetes pods that it selects itself, or otherwise those that its spec selects."""
 
 from __future__ import annotations
 
@@ -17,33 +17,35 @@ _MODES: Final = ("parallel", "sequential")
 
 
 def with_pods(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """A step as it was written, with the pods of its document if it names none."""
+    """Return a raw step with the pod targets of its spec, unless it has its own."""
     return step if any(step.get(name) for name in PODS) else {**step, **{name: spec.get(name) for name in PODS}}
 
 
 def rules_of(step: Alternative, spec: OrchestrationSpec, namespace: str) -> tuple[PodRule, ...]:
-    """Which pods a step is done to; none if it is done to nodes."""
-    part = step if step.target_pods or step.target_services else spec
-    pods = [part.target_pods] if part.target_pods else []
-    return tuple(one.rule(namespace) for one in [*pods, *part.target_services])
+    """Return the rules that select a step's pods. The result is empty if the step targets nodes."""
+    owner = step if step.target_pods or step.target_services else spec
+    pods = [owner.target_pods] if owner.target_pods else []
+    return tuple(selection.rule(namespace) for selection in [*pods, *owner.target_services])
 
 
-def check_pods(use: Use, spec: OrchestrationSpec, rules: Sequence[tuple[PodRule, ...]]) -> None:
-    """What steps with pods and the rest of the document say together; `use.path` is that of the spec."""
+def check_pods(context: Use, spec: OrchestrationSpec, rules: Sequence[tuple[PodRule, ...]]) -> None:
+    """Check that the rest of the spec at `context.path` is compatible with the pod `rules` of its steps."""
 
-    def tell(path: Path, found: str, expected: str) -> None:
-        use.problems.add(use.origin, (*use.path, *path), found, FieldConflict(expected))
+    def report_conflict(path: Path, actual: str, expected: str) -> None:
+        context.problems.add(context.origin, (*context.path, *path), actual, FieldConflict(expected))
 
     if not any(rules):
         return
     if spec.target_nodes != TargetNodes():
-        tell(("targetNodes",), "nodes beside pods", "one of them: the nodes follow from the pods")
+        report_conflict(("targetNodes",), "nodes beside pods", "one of them: the nodes follow from the pods")
     if spec.coordination_mode not in _MODES:
-        tell(
+        report_conflict(
             ("coordinationMode",),
             f"{spec.coordination_mode}, and pods",
             f"{' or '.join(_MODES)}: each pod has its node",
         )
-    for index, found in enumerate(rules):
-        if not found:
-            tell(("steps", index), "a step without pods among others with pods", "pods for each step, or for none")
+    for index, step_rules in enumerate(rules):
+        if not step_rules:
+            report_conflict(
+                ("steps", index), "a step without pods among others with pods", "pods for each step, or for none"
+            )

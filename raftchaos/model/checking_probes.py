@@ -1,4 +1,8 @@
-"""Checks the probes of a steady state: the type of probe checks what each asks and expects, and adds the defaults."""
+"""Validation and resolution of probes, hooks and assertions.
+
+Each probe type has models for `parameters` and `expect`, which validate them and supply the defaults. Further checks
+reject settings with which a probe could never reach a result.
+"""
 
 from __future__ import annotations
 
@@ -14,44 +18,46 @@ from raftchaos.model.resolved import HookAt, Phase, ResolvedHook, ResolvedProbe,
 from raftchaos.model.steady_state import Probe, in_one_place, rule_of
 from raftchaos.model.violations import FieldConflict, UnknownReference
 
-_HOOK_AGAIN: Final = 5.0  # seconds between two attempts
+_HOOK_AGAIN: Final = 5.0
 Said = Mapping[str, Mapping[str, Any]]
-"""`parameters` and `expect` of a probe with all their defaults."""
+"""The `parameters` and `expect` of a probe, including all defaults."""
 
 
-_UNEVEN: Final = 5  # seconds
+_UNEVEN: Final = 5  # Real requests arrive unevenly.
 
 
-def probe_says(use: Use, probe: Mapping[str, Any]) -> Said | None:
-    """What a probe asks and expects, `use.path` being that of the probe. None if there is a problem, or its form is
-    wrong, which is told elsewhere."""
+def probe_says(context: Use, probe: Mapping[str, Any]) -> Said | None:
+    """Validate the `parameters` and `expect` of the raw probe or hook at `context.path`.
+
+    Return None if they are invalid, or if the probe has a structural error, which structural validation reports.
+    """
     type_ = probe.get("type")
     if not isinstance(type_, str) or type_ not in PROBES:
         return None
     probe = in_one_place(probe)
-    said: dict[str, Mapping[str, Any]] = {}
-    before = len(use.problems.found)
-    for part, kind in (("parameters", declared(type_).parameters), ("expect", declared(type_).expect)):
-        written = probe.get(part, {})
-        path = (*use.path, part)
-        if not isinstance(written, Mapping):
+    arguments: dict[str, Mapping[str, Any]] = {}
+    problem_count = len(context.problems.found)
+    for section, model_class in (("parameters", declared(type_).parameters), ("expect", declared(type_).expect)):
+        raw = probe.get(section, {})
+        path = (*context.path, section)
+        if not isinstance(raw, Mapping):
             return None
-        message = "body" if part == "parameters" else None
-        found = fitted(kind, with_values(use, path, written, message), use.tell, path)
-        if found is not None:
-            said[part] = found.complete()
-            are_plain(use, path, said[part])
-    complete = len(said) == 2  # a part that is wrong for an expression was told with that
-    return said if complete and len(use.problems.found) == before else None
+        body_key = "body" if section == "parameters" else None
+        model = fitted(model_class, with_values(context, path, raw, body_key), context.tell, path)
+        if model is not None:
+            arguments[section] = model.complete()
+            are_plain(context, path, arguments[section])
+    is_complete = len(arguments) == 2  # A section with a failed expression adds no new problem.
+    return arguments if is_complete and len(context.problems.found) == problem_count else None
 
 
-def resolved_probe(model: Probe, said: Said) -> ResolvedProbe:
-    """As the log carries it."""
+def resolved_probe(model: Probe, arguments: Said) -> ResolvedProbe:
+    """Return a probe in the form that the replicated log stores."""
     return ResolvedProbe(
         name=model.name,
         type=model.type,
-        parameters=said["parameters"],
-        expect=said["expect"],
+        parameters=arguments["parameters"],
+        expect=arguments["expect"],
         during=tuple(phase for phase in Phase if phase in model.during),
         asked_by=rule_of(model.from_),
         interval_seconds=model.interval_seconds,
@@ -62,62 +68,80 @@ def resolved_probe(model: Probe, said: Said) -> ResolvedProbe:
     )
 
 
-def resolved_hook(model: Hook, said: Said) -> ResolvedHook:
-    """As the log carries it: a probe that is asked until it is answered."""
-    asks = ResolvedProbe(
+def resolved_hook(model: Hook, arguments: Said) -> ResolvedHook:
+    """Return a hook in the form that the replicated log stores: as a probe that is repeated until it gets a result."""
+    probe = ResolvedProbe(
         name=model.name,
         type=model.type,
-        parameters=said["parameters"],
-        expect=said["expect"],
+        parameters=arguments["parameters"],
+        expect=arguments["expect"],
         interval_seconds=_HOOK_AGAIN,
         timeout_seconds=model.timeout_seconds,
     )
-    return ResolvedHook(tuple(at for at in HookAt if at in model.at), asks)
+    return ResolvedHook(tuple(at for at in HookAt if at in model.at), probe)
 
 
-def check_load(use: Use, probe: ResolvedProbe, loads: Sequence[str]) -> None:
-    """Notes a load that the orchestration does not have."""
+def check_load(context: Use, probe: ResolvedProbe, loads: Sequence[str]) -> None:
+    """Check that the load to which a traffic probe refers exists."""
     name = probe.parameters.get("load")
     if probe.type == "traffic" and name is not None and name not in loads:
         violation = UnknownReference(
             tuple(loads), "" if loads else "the name of a load, and this orchestration has none"
         )
-        use.problems.add(use.origin, (*use.path, "parameters", "load"), shown(name), violation, word=name)
+        context.problems.add(context.origin, (*context.path, "parameters", "load"), shown(name), violation, word=name)
 
 
 def shortest_stage(probe: ResolvedProbe) -> float:
-    """Seconds that a stage must last, so that this probe can tell whether the service survives it."""
-    # from the first answer to the last one; requests come unevenly
+    """Return the minimum duration of a search stage in which this probe can determine whether the service survives."""
+    # The margin is needed because the tolerated burst is measured from the first sample to the last.
     return probe.hiccup_seconds + (_UNEVEN if probe.type == "traffic" else 2 * probe.interval_seconds)
 
 
-def check_thresholds(use: Use, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float) -> None:
-    """Notes what a probe could never tell: an answer slower than its timeout, a step that ends before
-    anybody knows what came of it, a recovery that takes longer than it may."""
-    below = probe.expect.get("belowMs")
+def check_thresholds(context: Use, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float) -> None:
+    """Report timings with which a probe could never reach a result.
+
+    These are a latency threshold above the timeout, a step that ends before it can be evaluated, and a
+    `successThreshold` that takes longer than the time allowed for recovery.
+    """
+    max_latency_ms = probe.expect.get("belowMs")
     timeout = probe.timeout_seconds
-    if below is not None and below > 1000 * timeout:
-        found = f"{below:g}, and an answer that is waited for {1000 * timeout:g} ms"
-        use.problems.add(
-            use.origin, (*use.path, "expect", "belowMs"), found, FieldConflict("a timeoutSeconds of no less than that")
+    if max_latency_ms is not None and max_latency_ms > 1000 * timeout:
+        actual = f"{max_latency_ms:g}, and an answer that is waited for {1000 * timeout:g} ms"
+        context.problems.add(
+            context.origin,
+            (*context.path, "expect", "belowMs"),
+            actual,
+            FieldConflict("a timeoutSeconds of no less than that"),
         )
-    traffic = probe.type == "traffic"
-    needed = shortest_stage(probe)
-    shortest = min((step.duration_seconds for step in steps if step.stage is not None), default=needed)
-    if Phase.CHAOS in probe.during and shortest < needed:
-        found = f"{probe.hiccup_seconds}, and stages of {shortest:g} s: too short to show what the service survives"
-        expected = f"fewer seconds, or stages of at least {needed:g} s"
-        use.problems.add(use.origin, (*use.path, "hiccupSeconds"), found, FieldConflict(expected))
+    is_traffic_probe = probe.type == "traffic"
+    needed_seconds = shortest_stage(probe)
+    shortest_stage_seconds = min(
+        (step.duration_seconds for step in steps if step.stage is not None), default=needed_seconds
+    )
+    if Phase.CHAOS in probe.during and shortest_stage_seconds < needed_seconds:
+        actual = (
+            f"{probe.hiccup_seconds}, and stages of {shortest_stage_seconds:g} s: "
+            "too short to show what the service survives"
+        )
+        expected = f"fewer seconds, or stages of at least {needed_seconds:g} s"
+        context.problems.add(context.origin, (*context.path, "hiccupSeconds"), actual, FieldConflict(expected))
     interval = probe.interval_seconds
-    shortest = min((step.duration_seconds for step in steps if step.lasts), default=interval)
-    if Phase.CHAOS in probe.during and not traffic and shortest < interval:
-        found = f"{interval:g}, and a step of {shortest:g} s: too short to see whether the service survives it"
+    shortest_step_seconds = min((step.duration_seconds for step in steps if step.lasts), default=interval)
+    if Phase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
+        actual = (
+            f"{interval:g}, and a step of {shortest_step_seconds:g} s: too short to see whether the service survives it"
+        )
         expected = f"fewer seconds, or steps of at least {2 * interval:g} s"
-        use.problems.add(use.origin, (*use.path, "intervalSeconds"), found, FieldConflict(expected))
-    lasts = probe.success_threshold * interval
-    if Phase.AFTER in probe.during and not traffic and lasts > recover_within:
-        found = f"{probe.success_threshold}, which takes {lasts:g} s at this interval, and recoverWithinSeconds is "
-        found += f"{recover_within:g} s"
-        use.problems.add(
-            use.origin, (*use.path, "successThreshold"), found, FieldConflict("fewer answers, or a shorter interval")
+        context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
+    recovery_seconds = probe.success_threshold * interval
+    if Phase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within:
+        actual = (
+            f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
+            f"and recoverWithinSeconds is {recover_within:g} s"
+        )
+        context.problems.add(
+            context.origin,
+            (*context.path, "successThreshold"),
+            actual,
+            FieldConflict("fewer answers, or a shorter interval"),
         )

@@ -1,4 +1,4 @@
-"""when: whether a step takes place, from what is known when it is planned."""
+"""Evaluation of a step's `when` condition, from what is known at the time the step is planned."""
 
 from __future__ import annotations
 
@@ -6,19 +6,18 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raftchaos.model.judged import ProbeSeen
-from raftchaos.model.problems import shown
-from raftchaos.model.variables import WrongExpression
+from raftchaos.model.problems import WrongExpression, shown
 from raftchaos.model.violations import WrongType
 
 
 class StepSeen(NamedTuple):
-    """What came of an earlier step."""
+    """The outcome of an earlier step, as conditions see it."""
 
     name: str
     status: str
     """`succeeded`, `failed` or `skipped`."""
     touched: int
-    """How often its faults did something, on all nodes."""
+    """The number of times that its faults took effect, summed over all nodes."""
 
 
 def _known_of(probe: ProbeSeen) -> dict[str, float]:
@@ -29,15 +28,19 @@ def _known_of(probe: ProbeSeen) -> dict[str, float]:
 def holds(
     expression: str, variables: Mapping[str, Any], steps: Iterable[StepSeen], probes: Iterable[ProbeSeen]
 ) -> bool:
-    """Whether a condition holds. Raises `WrongExpression` if it is unknown."""
+    """Evaluate a condition, which can refer to the experiment's variables, to `steps` and to `probes`.
+
+    Raises:
+        ExpressionError: The expression cannot be evaluated, or its value is not a boolean.
+    """
     from raftchaos.model.expressions import evaluate
 
-    names = {
+    scope = {
         **variables,
         "steps": {step.name: {"status": step.status, "touched": step.touched} for step in steps},
-        "probes": {one.name: _known_of(one) for one in probes},
+        "probes": {probe.name: _known_of(probe) for probe in probes},
     }
-    value = evaluate(expression, names)
+    value = evaluate(expression, scope)
     if not isinstance(value, bool):
         raise WrongExpression(shown(value), WrongType("true or false"))
     return value

@@ -1,4 +1,8 @@
-"""The catalogue as plain data and as a page of the documentation, from the same classes that check documents."""
+"""Descriptions of faults for users: the catalog as plain data and as Markdown, and why a fault had no effect.
+
+The catalog is derived from the same classes that validate documents. The explanations are derived from a fault's
+*effect*, the counters that it collected while it was active.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ _UNSEEN: Final = {
     "skipped_postgresql": "PostgreSQL's protocol",
     "skipped_not_http": "what is no HTTP",
 }
-"""Counts of connections that a fault of HTTP could not touch, and what they spoke."""
+"""The counters of connections that an HTTP fault had to skip, with the protocol that they used."""
 
 _LEFT_ALONE: Final = {
     "unmatched": "not matched",
@@ -46,7 +50,7 @@ _LEFT_ALONE: Final = {
     "passed": "let through",
     "unchanged": "of a form that not all readers take alike",
 }
-"""Counts of connections and requests that a fault saw and did not touch, and why."""
+"""The counters of connections and requests that a fault saw but did not affect, with the reason."""
 
 _UNFOLLOWED: Final = {
     "unfollowed_size": "a message whose length can be read in two ways",
@@ -54,7 +58,7 @@ _UNFOLLOWED: Final = {
     "unfollowed_long": "a head that is too long",
     "unfollowed_other": "bytes that are no HTTP",
 }
-"""Counts of requests that went by unseen on connections that had been HTTP, and what came before them."""
+"""The counters of requests that passed unparsed on an HTTP connection, with the input that stopped the parser."""
 
 
 _UNREAD: Final = {
@@ -63,14 +67,17 @@ _UNREAD: Final = {
     "unread_pinned": "whose client refused the certificate of the proxy",
     "unread_other": "with bytes that the proxy does not understand",
 }
-"""Counts of connections that a fault of their protocol could not touch, though their clients may ask for what it
-refuses. Those that only listen are counted as `unread_subscribed`."""
+"""The counters of connections that a protocol fault could not read, with the cause.
+
+The clients of these connections may have sent requests that the fault should have rejected. Connections that only
+listen are counted separately, as `unread_subscribed`.
+"""
 
 _TOLD_DEFAULT: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
 
 
 def as_data(fault: FaultType) -> dict[str, Any]:
-    """An entry of the catalogue as plain data: its parameters with defaults and meanings, in their order."""
+    """Return a catalog entry as plain data, including the default and description of each parameter."""
     fields = {field.word: field for field in fields_of(fault.parameters)}
     return {
         "type": fault.type,
@@ -86,33 +93,43 @@ def as_data(fault: FaultType) -> dict[str, Any]:
 
 
 def grouped(faults: Iterable[FaultType]) -> list[FaultType]:
-    """Those that users notice alike stand together."""
+    """Sort fault types so that those with the same symptom are adjacent."""
     return sorted(faults, key=lambda fault: (get_args(Shows).index(fault.shows), fault.type))
 
 
 def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, int]) -> str:
-    """In a sentence, that a fault touched nothing at its target (`<what>:<name>`). None is a fault of a plug-in."""
-    where = target.replace(":", " ", 1)
+    """Return a sentence that explains why a fault had no effect.
+
+    Args:
+        fault: The fault's type, or None for a plug-in.
+        target: The target, as `KIND:NAME`.
+        effect: The fault's counters.
+    """
+    target_text = target.replace(":", " ", 1)
     if untouchable(effect):
         return unfollowed(effect)
-    for count, protocol in _UNSEEN.items():
-        if fault is not None and effect.get(count):
-            return no_requests_in(protocol, fault.type, where)
-    if unseen := unfollowed(effect):
-        return unseen
+    for counter, protocol in _UNSEEN.items():
+        if fault is not None and effect.get(counter):
+            return no_requests_in(protocol, fault.type, target_text)
+    if missed := unfollowed(effect):
+        return missed
     if effect.get("ignored"):
-        return f"{where} ignores the signal, or does not take it"
-    left = [f"{effect[count]} {why}" for count, why in _LEFT_ALONE.items() if effect.get(count)]
-    if fault is not None and fault.protocol and left:
-        return f"what reached {where} was left alone: {', '.join(left)}"
-    carried = next((f"{count}: {effect[count]}" for count in ("bytes", "connections") if effect.get(count)), "")
-    if fault is not None and fault.protocol and carried:
+        return f"{target_text} ignores the signal, or does not take it"
+    unaffected = [f"{effect[counter]} {reason}" for counter, reason in _LEFT_ALONE.items() if effect.get(counter)]
+    if fault is not None and fault.protocol and unaffected:
+        return f"what reached {target_text} was left alone: {', '.join(unaffected)}"
+    traffic = next((f"{counter}: {effect[counter]}" for counter in ("bytes", "connections") if effect.get(counter)), "")
+    if fault is not None and fault.protocol and traffic:
         if fault.protocol == "http":
-            return f"no request on which {fault.type} acts went through {where} ({carried})"
-        return f"{fault.type} changed nothing of what went through {where} ({carried})"
-    deed = "under the fault" if fault is None else fault.deed
-    what = {"http": "request", "tcp": "traffic"}.get("" if fault is None else str(fault.protocol))
-    return f"no {what} reached {where} {deed}" if what else f"nothing was touched at {where} {deed}"
+            return f"no request on which {fault.type} acts went through {target_text} ({traffic})"
+        return f"{fault.type} changed nothing of what went through {target_text} ({traffic})"
+    activity = "under the fault" if fault is None else fault.deed
+    traffic_noun = {"http": "request", "tcp": "traffic"}.get("" if fault is None else str(fault.protocol))
+    return (
+        f"no {traffic_noun} reached {target_text} {activity}"
+        if traffic_noun
+        else f"nothing was touched at {target_text} {activity}"
+    )
 
 
 def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
@@ -121,80 +138,99 @@ def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
 
 
 def untouchable(effect: Mapping[str, int]) -> str:
-    """Which connections a fault could not touch: "could not touch 3 connections with TLS"; or ""."""
-    found = [(effect[count], what) for count, what in _UNREAD.items() if effect.get(count)]
-    told = ", ".join(f"{count} connection{'s' * (count > 1)} {what}" for count, what in found)
-    return f"could not touch {told}" if told else ""
+    """Return a phrase such as "could not touch 3 connections with TLS", or "" if all connections were readable."""
+    causes = [(effect[counter], cause) for counter, cause in _UNREAD.items() if effect.get(counter)]
+    listing = ", ".join(f"{_count_noun(count, 'connection')} {cause}" for count, cause in causes)
+    return f"could not touch {listing}" if listing else ""
+
+
+def _count_noun(count: int, noun: str) -> str:
+    return f"{count} {noun}s" if count > 1 else f"{count} {noun}"
 
 
 def unfollowed(effect: Mapping[str, int]) -> str:
-    """In a sentence, which clients did not reach the proxy since they refused its certificate or were connected before,
-    or how many requests a fault of HTTP could not see on connections that it saw; "" if it saw all."""
-    if spared := untouchable(effect):
-        return f"the fault {spared}"
+    """Return a sentence about the traffic that a fault missed, or "" if it missed none.
+
+    Traffic is missed if its connection is unreadable, rejects the proxy's certificate or predates the fault, or if the
+    proxy can no longer parse its messages.
+    """
+    if unreadable := untouchable(effect):
+        return f"the fault {unreadable}"
     if refused := effect.get("distrusted"):
-        return f"clients refused the certificate of the proxy {refused} time{'s' * (refused > 1)}"
+        return f"clients refused the certificate of the proxy {_count_noun(refused, 'time')}"
     if escaped := effect.get("escaped"):
-        return f"calls may have escaped the fault on {escaped} connection{'s' * (escaped > 1)} that the pod had before"
-    found = [(effect[count], what) for count, what in _UNFOLLOWED.items() if effect.get(count)]
-    parts = [f"{count} request{'s' * (count > 1)} after {what}" for count, what in found]
-    if unread := effect.get("unfollowed_kafka"):
-        parts.append(f"{unread} of Kafka's messages, which were too large, or of a version that is not known")
-    told = ", ".join(parts)
-    return f"not followed: {told}" if told else ""
+        return f"calls may have escaped the fault on {_count_noun(escaped, 'connection')} that the pod had before"
+    causes = [(effect[counter], cause) for counter, cause in _UNFOLLOWED.items() if effect.get(counter)]
+    phrases = [f"{_count_noun(count, 'request')} after {cause}" for count, cause in causes]
+    if kafka_count := effect.get("unfollowed_kafka"):
+        phrases.append(f"{kafka_count} of Kafka's messages, which were too large, or of a version that is not known")
+    return f"not followed: {', '.join(phrases)}" if phrases else ""
 
 
 def no_requests_in(protocol: str, fault: str, proxy: str) -> str:
-    """In a sentence, why a fault of HTTP does nothing at a proxy that relays something else."""
+    """Return a sentence that explains why an HTTP fault has no effect at a proxy that relays another protocol."""
     return f"{proxy} relays {protocol}, in which {fault} sees no request"
 
 
-def page(faults: Iterable[FaultType], meaning: Callable[[str], tuple[str, str]], scenarios: Mapping[str, str]) -> str:
-    """The catalogue in Markdown. `meaning` gives what a need means and how to get it; `scenarios` are the built-in ones
-    with what they are like."""
-    known = list(faults)
+def page(
+    faults: Iterable[FaultType], describe_need: Callable[[str], tuple[str, str]], scenarios: Mapping[str, str]
+) -> str:
+    """Return the catalog as a Markdown page.
+
+    Args:
+        faults: The fault types.
+        describe_need: A function that returns the description of a host requirement, and how to meet it.
+        scenarios: The summary of each built-in scenario, by name.
+    """
+    fault_types = list(faults)
     lines = [HEAD.rstrip("\n"), "", "| fault | users see | kind | what it does |", "|---|---|---|---|"]
     lines += [
-        f"| [{one.type}](#{one.type}) | {one.shows} | {one.kind} | {_cell(one.summary)} |" for one in grouped(known)
+        f"| [{fault.type}](#{fault.type}) | {fault.shows} | {fault.kind} | {_cell(fault.summary)} |"
+        for fault in grouped(fault_types)
     ]
-    for name, what, part in RHYTHMS:
-        lines += ["", f"## {name}", "", what, "", *table(fields_of(part))]
-    told: dict[type[Part], str] = {}
-    for one in known:
-        lines += _section(one, meaning, told)
+    for name, summary, model in RHYTHMS:
+        lines += ["", f"## {name}", "", summary, "", *table(fields_of(model))]
+    documented_under: dict[type[Part], str] = {}
+    for fault in fault_types:
+        lines += _section(fault, describe_need, documented_under)
     lines += ["", "## Built-in scenarios", "", "| scenario | what it does |", "|---|---|"]
-    lines += [f"| {name} | {_cell(what)} |" for name, what in scenarios.items()]
+    lines += [f"| {name} | {_cell(summary)} |" for name, summary in scenarios.items()]
     return "\n".join(lines) + "\n"
 
 
-def _section(fault: FaultType, meaning: Callable[[str], tuple[str, str]], told: dict[type[Part], str]) -> list[str]:
-    """`told` are the parts that stood on the page before, each under its fault."""
+def _section(
+    fault: FaultType, describe_need: Callable[[str], tuple[str, str]], documented_under: dict[type[Part], str]
+) -> list[str]:
+    """Return the lines for one fault. `documented_under` records where each nested model was first described."""
     lines = ["", f"## {fault.type}", "", f"{fault.summary[:1].upper()}{fault.summary[1:]} ({fault.kind}).", ""]
     for need in fault.needs:
-        what, how = meaning(need)
-        lines.append(f"- needs {what}: {how}")
+        requirement, remedy = describe_need(need)
+        lines.append(f"- needs {requirement}: {remedy}")
     if fault.protocol:
-        within = ", of TLS only if the proxy ends it" if fault.protocol == "http" else ""
-        lines.append(f"- works on {fault.protocol} streams{within}")
+        tls_note = ", of TLS only if the proxy ends it" if fault.protocol == "http" else ""
+        lines.append(f"- works on {fault.protocol} streams{tls_note}")
     if fault.parameters.in_pods:
         lines.append("- can be done to [pods of Kubernetes](kubernetes.md#faults-in-pods)")
-    own = [field for field in fields_of(fault.parameters) if field.word not in SHARED]
-    lines += ["", *table(own)] if own else ["", "No parameters of its own."]
-    for field in own:
-        inner = part_in(field.type)
-        word = field.word
-        if inner in told:
-            lines += ["", f"Fields of `{word}`: see [{told[inner]}](#{told[inner]})."]
-        elif inner is not None:
-            told[inner] = fault.type
-            lines += ["", f"Fields of `{word}`:", "", *table(fields_of(inner))]
+    own_fields = [field for field in fields_of(fault.parameters) if field.word not in SHARED]
+    lines += ["", *table(own_fields)] if own_fields else ["", "No parameters of its own."]
+    for field in own_fields:
+        nested_model = part_in(field.type)
+        key = field.word
+        if nested_model in documented_under:
+            lines += [
+                "",
+                f"Fields of `{key}`: see [{documented_under[nested_model]}](#{documented_under[nested_model]}).",
+            ]
+        elif nested_model is not None:
+            documented_under[nested_model] = fault.type
+            lines += ["", f"Fields of `{key}`:", "", *table(fields_of(nested_model))]
     if fault.example:
         lines += ["", f"Minimal parameters: `{json.dumps(dict(fault.example))}`"]
     return lines
 
 
 def table(fields: Iterable[Field]) -> list[str]:
-    """The lines of a table of fields: name, default and meaning; those that must be given come first."""
+    """Return the lines of a Markdown table of fields with their defaults and descriptions, required ones first."""
     rows = sorted(map(_parameter, fields), key=lambda row: not row["required"])
     return [
         "| name | default | meaning |",
@@ -214,12 +250,12 @@ def _default(row: Mapping[str, Any]) -> str:
         return "required"
     if default is None or isinstance(default, dict) or default in ("", []):
         return ""
-    whole = isinstance(default, float) and default.is_integer()
-    return f"`{json.dumps(int(default) if whole else default)}`"
+    is_integral = isinstance(default, float) and default.is_integer()
+    return f"`{json.dumps(int(default) if is_integral else default)}`"
 
 
 def _meaning(row: Mapping[str, Any]) -> str:
-    """Without the default that stands beside it."""
+    """Return a field's description without its mention of the default, if that has a column of its own."""
     return _TOLD_DEFAULT.sub("", row["description"]) if _default(row) else row["description"]
 
 

@@ -1,7 +1,7 @@
-"""The two documents that people write: ChaosOrchestration and ChaosScenario.
+"""The two kinds of document that users write: ChaosOrchestration and ChaosScenario.
 
-The same classes give the checks, the messages and the schemas. To read text or foreign data use `model.loading`: it
-finds all problems at once and says where they are.
+Validation, error messages and JSON schemas are all derived from these classes. Use `raftchaos.model.loading` to parse a
+document: it reports all problems at once, with their locations.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from raftchaos.model.schedule_document import ScheduleField
 from raftchaos.model.steady_state import Probe
 from raftchaos.model.steps import ScenarioFault, Step
 from raftchaos.model.targets import TargetNodes, TargetPods, TargetService, one_way
-from raftchaos.model.values import Description, Duration, Name
-from raftchaos.model.variables import VARIABLE_RULE, fits, is_variable, no_value
+from raftchaos.model.values import Description, Duration, Name, fits
+from raftchaos.model.variables import VARIABLE_RULE, is_variable, no_value
 from raftchaos.model.violations import Violation
 
 API_VERSION: Final = "raftchaos.io/v1"
@@ -34,11 +34,11 @@ Variables = Annotated[
     dict[Annotated[str, Rule(is_variable, VARIABLE_RULE)], Annotated[Any, Checked(no_value)]],
     Rule(fits, f"at most {limits.VARIABLES:,} bytes, and numbers of 64 bits"),
 ]
-"""What an experiment names once."""
+"""The values of an experiment's variables, by name."""
 
 
 class Metadata(Part):
-    """Who the document is."""
+    """The name, namespace, labels and annotations of a document."""
 
     name: Annotated[Name, "Name of the document: lower-case letters, digits and inner hyphens."]
     namespace: Annotated[Name | None, "Namespace of the pods that it names without one; absent: `default`."] = None
@@ -49,7 +49,7 @@ class Metadata(Part):
 
 
 class OrchestrationSpec(Part):
-    """What is done, where, and how far it may go."""
+    """The faults of an experiment, their targets, the conditions for passing, and the safety limits."""
 
     description: Annotated[Description, "The question that the experiment answers, for people."] = ""
     environment: Annotated[
@@ -143,7 +143,7 @@ class OrchestrationSpec(Part):
 
 
 class ChaosOrchestration(Part):
-    """An experiment: steps, and the nodes that they are done on."""
+    """An experiment: steps that inject faults, and the nodes or pods that they target."""
 
     api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
     kind: Annotated[Literal["ChaosOrchestration"], "What the document is."]
@@ -152,7 +152,7 @@ class ChaosOrchestration(Part):
 
 
 class ScenarioSpec(Part):
-    """Faults that are done together."""
+    """A group of faults that are injected together."""
 
     description: Annotated[Description, "What the scenario simulates, for people."] = ""
     faults: Annotated[
@@ -163,7 +163,7 @@ class ScenarioSpec(Part):
 
 
 class ChaosScenario(Part):
-    """Named faults with default parameters, for the steps of orchestrations."""
+    """A named group of faults with default parameters, which the steps of experiments can refer to."""
 
     api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
     kind: Annotated[Literal["ChaosScenario"], "What the document is."]
@@ -175,4 +175,4 @@ DOCUMENT_KINDS: Final[dict[str, type[ChaosOrchestration] | type[ChaosScenario]]]
     "ChaosOrchestration": ChaosOrchestration,
     "ChaosScenario": ChaosScenario,
 }
-"""The class of each kind."""
+"""The model class for each value of `kind`."""

@@ -1,7 +1,7 @@
-"""Server-sent events as text (https://html.spec.whatwg.org/multipage/server-sent-events.html): writing and reading.
+"""A sans-I/O encoder and decoder for server-sent events (SSE).
 
-Both sides of the wire use this module. It has no socket: the server writes what `encode` returns, the client feeds what
-it reads to a `Decoder`.
+The server writes the bytes that `encode` returns, and the client feeds the bytes that it reads to a `Decoder`. See
+https://html.spec.whatwg.org/multipage/server-sent-events.html.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from msgspec import Struct
 from raftchaos.errors import RaftchaosError
 
 LINE: int = 256 * 1024
-"""The longest line that a reader takes; far more than any event of ours."""
+"""The longest line that the decoder accepts, which is far longer than any event of raftchaos."""
 
 
 class Message(Struct, frozen=True):
-    """One message of a stream. `id` is what a reader sends as Last-Event-ID to continue after it."""
+    """An event in a stream. A client sends its `id` as Last-Event-ID to resume after it."""
 
     event: str
     data: str
@@ -23,7 +23,7 @@ class Message(Struct, frozen=True):
 
 
 def encode(message: Message) -> bytes:
-    """The bytes of a message."""
+    """Return an event in its wire format."""
     lines = [f"event: {message.event}"]
     if message.id:
         lines.append(f"id: {message.id}")
@@ -31,16 +31,16 @@ def encode(message: Message) -> bytes:
     return ("\n".join(lines) + "\n\n").encode()
 
 
-def heartbeat(place: str) -> bytes:
-    """A comment, by which a dead connection is noticed, and the place that the stream has come to.
+def heartbeat(last_event_id: str) -> bytes:
+    """Return a keep-alive comment, which reveals a dead connection, together with the stream's current position.
 
-    Readers get no message from it, but continue after this place if the connection breaks.
+    Clients get no event from it, but resume from this position if the connection breaks.
     """
-    return f": still here\nid: {place}\n\n".encode()
+    return f": still here\nid: {last_event_id}\n\n".encode()
 
 
 class Decoder:
-    """Takes a stream apart, whatever the sizes of the pieces in which it arrives."""
+    """An incremental parser, which accepts a stream in chunks of any size."""
 
     def __init__(self) -> None:
         self._rest = b""
@@ -50,20 +50,24 @@ class Decoder:
 
     @property
     def place(self) -> str:
-        """The id after which the stream continues; empty before the first."""
+        """The ID from which to resume the stream, or "" if none has been received."""
         return self._id
 
-    def feed(self, piece: bytes) -> list[Message]:
-        """The messages that this piece completes. Raises RaftchaosError if a line is longer than `LINE`."""
-        *lines, self._rest = (self._rest + piece).split(b"\n")
+    def feed(self, chunk: bytes) -> list[Message]:
+        """Return the events that this chunk completes.
+
+        Raises:
+            RaftchaosError: A line is longer than `MAX_LINE_BYTES`.
+        """
+        *lines, self._rest = (self._rest + chunk).split(b"\n")
         if len(self._rest) > LINE or any(len(line) > LINE for line in lines):
             raise RaftchaosError(f"found a line of more than {LINE} bytes in an event stream", hint="is this a peer?")
-        found = []
+        messages = []
         for line in lines:
             message = self._line(line.rstrip(b"\r").decode("utf-8", "replace"))
             if message is not None:
-                found.append(message)
-        return found
+                messages.append(message)
+        return messages
 
     def _line(self, line: str) -> Message | None:
         if not line:

@@ -1,4 +1,4 @@
-"""What happened, as every peer tells it: derived from the applied commands, so that all peers tell the same."""
+"""The events of a cluster. They are derived from applied commands, so every peer reports the same sequence."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.records.record import Record, to_plain
 
 
 class EventType(StrEnum):
-    """The kinds of event. Also the values of the metric label `type`."""
+    """The type of an event. The values also appear in the metric label `type`."""
 
     LEADER_CHANGED = "leaderChanged"
     NODE_REGISTERED = "nodeRegistered"
@@ -21,11 +21,11 @@ class EventType(StrEnum):
     TASK_STATUS = "taskStatus"
     RUN_STATUS = "runStatus"
     SCHEDULE_FIRED = "scheduleFired"
-    """A schedule was due, and has started a task or not."""
+    """A schedule was due, whether or not it started a task."""
     HOOK_CALLED = "hookCalled"
-    """A hook of a task was called, and has worked or not."""
+    """A task's hook was called, whether or not it succeeded."""
     WEAK_SPOT_FOUND = "weakSpotFound"
-    """A search has proved one."""
+    """An exploration has confirmed a weak spot."""
     HALTED = "halted"
     RESUMED = "resumed"
     TOKEN_CREATED = "tokenCreated"
@@ -34,9 +34,9 @@ class EventType(StrEnum):
 
 
 class Event(Record, frozen=True):
-    """One event. `index` is the Raft index of the command that caused it, `number` its place among those of the index.
+    """An event, identified by the Raft `index` of its command and its `number` among that command's events.
 
-    The pair is the same on every peer, so a stream can be continued from another one.
+    The pair is the same on every peer, so a client can resume an event stream at a different peer.
     """
 
     index: int
@@ -49,6 +49,6 @@ class Event(Record, frozen=True):
     data: dict[str, Any] = field(default_factory=dict)
 
     def to_dict(self) -> dict[str, Any]:
-        """As the API tells it."""
-        told = to_plain(self)
-        return {"id": f"{told.pop('index')}-{told.pop('number')}", **told}
+        """Return the event as the API presents it."""
+        fields = to_plain(self)
+        return {"id": f"{fields.pop('index')}-{fields.pop('number')}", **fields}

@@ -1,4 +1,4 @@
-"""explore: a search for weak spots, as documents say it."""
+"""The `explore` section of an experiment, which describes an automatic search for weak spots."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ _WeakSpot = Annotated[
 
 
 def _no_identity(header: str) -> Violation | None:
+    """Check that a trial token can be appended to this header."""
     if header.lower() == "traceparent":
         return InvalidValue(
             "tracestate, which W3C Trace Context passes on with it: traceparent has no room for one more member"
@@ -36,7 +37,7 @@ def _no_identity(header: str) -> Violation | None:
 
 
 class DrawnFault(ScenarioFault):
-    """A kind of fault that a search tries at its proxies."""
+    """A kind of fault that an exploration tries at its proxies."""
 
     name: Annotated[Name, "What findings call it, such as `down`; unique in the search."]
     proxies: Annotated[_Proxies, "Only at these of the search's proxies; absent: at all."] = []
@@ -49,7 +50,7 @@ DEFAULT_FAULTS: Final = (
 
 
 class Explore(Part):
-    """A search for the least that breaks a service: each request that takes part draws its own faults."""
+    """A search for the smallest sets of faults that break a service. Each participating request gets its own faults."""
 
     entry: Annotated[
         ProxyName, "The proxy in front of the service. It decides who takes part, and sees whether they were served."

@@ -1,6 +1,9 @@
-"""Expressions of documents: Jinja2's syntax without statements, calls and loops, and with a bounded result.
+"""Sandboxed evaluation of the expressions in documents.
 
-Loading this module loads Jinja2, which takes 0.1 s: import it late.
+The language is a subset of Jinja2's expressions, without statements, calls or loops. The sizes of an expression and of
+its result are bounded.
+
+Importing this module imports Jinja2, which takes 0.1 s, so callers import it lazily.
 """
 
 from __future__ import annotations
@@ -13,11 +16,11 @@ from jinja2 import TemplateError, nodes
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from raftchaos import limits
-from raftchaos.model.problems import quote_name, shown
-from raftchaos.model.variables import WrongExpression, fits
+from raftchaos.model.problems import WrongExpression, quote_name, shown
+from raftchaos.model.values import fits
 from raftchaos.model.violations import InvalidExpression, SizeLimitExceeded, UnknownReference
 
-_PARTS: Final = 64  # of one expression: compiling takes up to 0.2 ms for each
+_PARTS: Final = 64  # Compiling takes up to 0.2 ms per node.
 _SYNTAX: Final = "an expression of names, values, + - / // % ~, comparisons, and, or, not, if … else, and filters"
 _FILTERS: Final[dict[str, Callable[..., Any]]] = {
     "abs": abs,
@@ -40,7 +43,10 @@ _ALLOWED: Final = (
 
 
 class _Sandbox(ImmutableSandboxedEnvironment):
-    """Knows no attributes of Python's objects. `+` and `%` take numbers only: with texts they could fill the memory."""
+    """A Jinja2 environment that exposes no attributes of Python objects.
+
+    The operators `+` and `%` accept only numbers, because with strings they could exhaust the memory.
+    """
 
     intercepted_binops = frozenset({"+", "%"})
 
@@ -51,26 +57,35 @@ class _Sandbox(ImmutableSandboxedEnvironment):
         return _inner(obj, argument)
 
     def call_binop(self, context: Any, operator: str, left: Any, right: Any) -> Any:
-        for one in (left, right):
-            if not isinstance(one, int | float):
-                raise WrongExpression(f"{shown(one)} beside {operator}", InvalidExpression("a number (~ joins texts)"))
+        for operand in (left, right):
+            if not isinstance(operand, int | float):
+                raise WrongExpression(
+                    f"{shown(operand)} beside {operator}", InvalidExpression("a number (~ joins texts)")
+                )
         return left + right if operator == "+" else left % right
 
 
 class _Compiled(NamedTuple):
     value: Callable[..., Any]
     names: tuple[str, ...]
+    """The variables that the expression refers to."""
 
 
-def evaluate(expression: str, names: Mapping[str, Any]) -> Any:
-    """The value of an expression, plain data of a bounded size; `names` are plain data, too. Raises WrongExpression."""
+def evaluate(expression: str, variables: Mapping[str, Any]) -> Any:
+    """Evaluate an expression with the given variables. The variables and the result are plain data.
+
+    Raises:
+        ExpressionError: The expression is invalid, cannot be computed, or has too large a result.
+    """
     compiled = _compiled(expression)
     for name in compiled.names:
-        if name not in names:
-            violation = UnknownReference(tuple(names), "" if names else "a variable, and this document has none")
+        if name not in variables:
+            violation = UnknownReference(
+                tuple(variables), "" if variables else "a variable, and this document has none"
+            )
             raise WrongExpression(f"the unknown name {name}", violation, word=name)
     try:
-        value = compiled.value({name: names[name] for name in compiled.names})
+        value = compiled.value({name: variables[name] for name in compiled.names})
         if fits(value):
             return value
     except (TypeError, ValueError, ArithmeticError, TemplateError) as error:
@@ -89,8 +104,8 @@ def _compiled(expression: str) -> _Compiled:
     environment = _environment()
     try:
         (output,) = environment.parse(f"{{{{ {expression} }}}}").body
-        (parsed,) = output.iter_child_nodes()
-        names = _names(parsed)  # compiles nothing that is not allowed
+        (tree,) = output.iter_child_nodes()
+        names = _names(tree)  # This rejects forbidden syntax before anything is compiled.
         return _Compiled(environment.compile_expression(expression), names)
     except TemplateError as error:
         raise WrongExpression(f"no expression ({error.message})", InvalidExpression(_SYNTAX)) from None
@@ -98,39 +113,44 @@ def _compiled(expression: str) -> _Compiled:
         raise WrongExpression("no expression", InvalidExpression(_SYNTAX)) from None
 
 
-def _names(parsed: nodes.Node) -> tuple[str, ...]:
-    """The names in an expression. Raises WrongExpression if anything in it is not allowed."""
+def _names(tree: nodes.Node) -> tuple[str, ...]:
+    """Check that an expression uses only allowed syntax, and return the variables that it refers to.
+
+    Raises:
+        ExpressionError: The expression contains something that is not allowed.
+    """
     names: dict[str, None] = {}
-    waiting = [parsed]
-    count = 0
-    while waiting:
-        part = waiting.pop()
-        count += 1
-        if not isinstance(part, _ALLOWED):
-            raise WrongExpression(f"{type(part).__name__.lower()} in an expression", InvalidExpression(_SYNTAX))
-        if count > _PARTS:
+    pending = [tree]
+    node_count = 0
+    while pending:
+        node = pending.pop()
+        node_count += 1
+        if not isinstance(node, _ALLOWED):
+            raise WrongExpression(f"{type(node).__name__.lower()} in an expression", InvalidExpression(_SYNTAX))
+        if node_count > _PARTS:
             raise WrongExpression("a complicated expression", SizeLimitExceeded(f"one of at most {_PARTS} parts"))
-        if isinstance(part, nodes.Const) and not fits(part.value):  # half a character raises ValueError
+        if isinstance(node, nodes.Const) and not fits(node.value):  # A lone surrogate raises ValueError.
             raise WrongExpression("a number that is too large", SizeLimitExceeded("a finite one of at most 64 bits"))
-        if isinstance(part, nodes.Filter):
-            if part.name not in _FILTERS or part.args or part.kwargs or part.node is None:
+        if isinstance(node, nodes.Filter):
+            if node.name not in _FILTERS or node.args or node.kwargs or node.node is None:
                 violation = UnknownReference(tuple(_FILTERS), "a filter without arguments")
-                raise WrongExpression(f"the filter {part.name}", violation, word=part.name)
-        elif isinstance(part, nodes.Name):
-            names[part.name] = None
-        waiting += part.iter_child_nodes()
+                raise WrongExpression(f"the filter {node.name}", violation, word=node.name)
+        elif isinstance(node, nodes.Name):
+            names[node.name] = None
+        pending += node.iter_child_nodes()
     return tuple(names)
 
 
-def _inner(whole: Any, key: Any) -> Any:
-    if isinstance(whole, Mapping):
-        if isinstance(key, str) and key in whole:
-            return whole[key]
+def _inner(container: Any, key: Any) -> Any:
+    """Return `container[key]` for a mapping or list. This implements both `a.b` and `a[b]`."""
+    if isinstance(container, Mapping):
+        if isinstance(key, str) and key in container:
+            return container[key]
         word = key if isinstance(key, str) else ""
-        raise WrongExpression(f"no {quote_name(key)} there", UnknownReference(tuple(whole)), word=word)
-    if isinstance(whole, list) and type(key) is int and -len(whole) <= key < len(whole):
-        return whole[key]
-    raise WrongExpression(f"{shown(whole)}, which has no part {quote_name(key)}", InvalidExpression("a part of it"))
+        raise WrongExpression(f"no {quote_name(key)} there", UnknownReference(tuple(container)), word=word)
+    if isinstance(container, list) and type(key) is int and -len(container) <= key < len(container):
+        return container[key]
+    raise WrongExpression(f"{shown(container)}, which has no part {quote_name(key)}", InvalidExpression("a part of it"))
 
 
 @cache

@@ -1,4 +1,9 @@
-"""Checks data against the parts of documents, and tells every problem with it."""
+"""Validation of plain data against `SpecModel` classes.
+
+The validator walks the data along the type annotations of a model and builds an instance. It continues after an error,
+so that all problems of a document are reported at once. Each problem is passed to a `ProblemReporter`, and
+`_InvalidValueError` then tells the enclosing values that they cannot be built.
+"""
 
 from __future__ import annotations
 
@@ -31,190 +36,214 @@ P = TypeVar("P", bound=Part)
 
 _PLAIN: Final = {str: "text", bool: "true or false", int: "a whole number", float: "a number"}
 _UNITS: Final = {"Ms": ("milliseconds", "ms"), "Seconds": ("seconds", "s")}
+"""The name and symbol of a field's unit, by the suffix of the field's name."""
 _IN_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000}
-"""By the end of a field's name."""
-_FIELDS_SHOWN: Final = 12  # of a mapping that breaks a rule
-_LARGEST: Final = 1e308  # a whole number beyond it is no float
+_FIELDS_SHOWN: Final = 12  # An error message does not list the fields of a larger mapping.
+_LARGEST: Final = 1e308  # A larger integer may overflow a float.
 
 
 class Tell(Protocol):
-    """Takes one problem."""
+    """A callback that receives validation problems."""
 
     def __call__(self, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
-        """As `Problems.add` does."""
+        """Record a problem. The arguments are those of `Problems.add`."""
 
 
 class _Unfit(Exception):
-    """This value, or something in it, has a problem that was told."""
+    """A value, or something inside it, is invalid. The problem has already been reported."""
 
 
-def fitted(kind: type[P], data: object, tell: Tell, path: Path = ()) -> P | None:
-    """The data at this place of a document as such a part. None if it has problems, all of which are told.
+def fitted(model_class: type[P], data: object, report: Tell, path: Path = ()) -> P | None:
+    """Build a model from plain data, or report all problems and return None.
 
-    Nothing is converted: "5" is no number, 1 is no boolean. Fields that a part does not have are problems.
+    Validation is strict: "5" is not a number, 1 is not a boolean, and unknown fields are errors.
+
+    Args:
+        model_class: The class to build.
+        data: The value in the document.
+        report: The callback that receives the problems.
+        path: The location of `data` within its document.
     """
     try:
-        found: P = _part(data, kind, path, tell)
+        model: P = _part(data, model_class, path, report)
     except _Unfit:
         return None
-    return found
+    return model
 
 
-def read(kind: type[P], data: object) -> P:
-    """The same for data that comes from no file. Raises `InvalidDocument`."""
+def read(model_class: type[P], data: object) -> P:
+    """Build a model from data that does not come from a file.
+
+    Raises:
+        InvalidDocument: The data is invalid.
+    """
     problems = Problems()
-    found = fitted(kind, data, partial(problems.add, Origin("parameters")))
+    model = fitted(model_class, data, partial(problems.add, Origin("parameters")))
     problems.raise_if_any()
-    assert found is not None, "what has no problem fits"
-    return found
+    assert model is not None, "data without problems yields a model"
+    return model
 
 
-def _part(data: object, kind: type[Part], path: Path, tell: Tell) -> Any:
+def _part(data: object, model_class: type[Part], path: Path, report: Tell) -> Any:
     if not isinstance(data, Mapping):
-        raise _told(tell, path, data, WrongType("a mapping"))
-    said = kind.written(data)
-    fields = fields_of(kind)
+        raise _told(report, path, data, WrongType("a mapping"))
+    normalized = model_class.written(data)
+    fields = fields_of(model_class)
     values = {}
-    wrong = False
+    has_errors = False
     for field in fields:
-        if field.word in said:
+        if field.word in normalized:
             try:
-                values[field.name] = _value(said[field.word], field.type, (*path, field.word), tell)
+                values[field.name] = _value(normalized[field.word], field.type, (*path, field.word), report)
             except _Unfit:
-                wrong = True
+                has_errors = True
         elif field.required:
-            tell((*path, field.word), "nothing", MissingField(f"this field ({field.text.rstrip('.')})"))
-            wrong = True
-    known = words_of(kind)
-    for word in (word for word in said if word not in known):
-        tell((*path, word), "an unknown field", UnknownField(known), word=str(word))
-        wrong = True
-    if wrong:
+            report((*path, field.word), "nothing", MissingField(f"this field ({field.text.rstrip('.')})"))
+            has_errors = True
+    valid_keys = words_of(model_class)
+    for key in (key for key in normalized if key not in valid_keys):
+        report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
+        has_errors = True
+    if has_errors:
         raise _Unfit
-    part = kind(**values)
-    if violation := part.validate():
-        raise _broken(tell, path, said, violation)
-    return part
+    model = model_class(**values)
+    if violation := model.validate():
+        raise _broken(report, path, normalized, violation)
+    return model
 
 
-def _value(value: Any, hint: Any, path: Path, tell: Tell) -> Any:
-    """The value as its type has it."""
-    kind = get_origin(hint)
-    inner = get_args(hint)
-    if kind is Annotated:
-        return _marked(value, inner[0], inner[1:], path, tell)
-    if kind in (Union, UnionType):
-        return _either(value, inner, path, tell)
-    if kind is Literal:
-        if not isinstance(value, str) or value not in inner:
-            tell(path, shown(value), NotAChoice(inner), word=value if isinstance(value, str) else "")
+def _value(value: Any, hint: Any, path: Path, report: Tell) -> Any:
+    """Validate a value against a type annotation, and return the parsed value."""
+    origin = get_origin(hint)
+    arguments = get_args(hint)
+    if origin is Annotated:
+        return _marked(value, arguments[0], arguments[1:], path, report)
+    if origin in (Union, UnionType):
+        return _either(value, arguments, path, report)
+    if origin is Literal:
+        if not isinstance(value, str) or value not in arguments:
+            report(path, shown(value), NotAChoice(arguments), word=value if isinstance(value, str) else "")
             raise _Unfit
         return value
-    if kind is list:
+    if origin is list:
         if not isinstance(value, list):
-            raise _told(tell, path, value, WrongType("a list"))
-        return [one for _, one in _each(((index, one, inner[0]) for index, one in enumerate(value)), path, tell)]
-    if kind is dict:
+            raise _told(report, path, value, WrongType("a list"))
+        return [
+            element
+            for _, element in _each(
+                ((index, element, arguments[0]) for index, element in enumerate(value)), path, report
+            )
+        ]
+    if origin is dict:
         if not isinstance(value, Mapping):
-            raise _told(tell, path, value, WrongType("a mapping"))
-        _each(((key, key, inner[0]) for key in value), path, tell)
-        return dict(_each(((key, one, inner[1]) for key, one in value.items()), path, tell))
+            raise _told(report, path, value, WrongType("a mapping"))
+        _each(((key, key, arguments[0]) for key in value), path, report)
+        return dict(_each(((key, element, arguments[1]) for key, element in value.items()), path, report))
     if isinstance(hint, type) and issubclass(hint, Part):
-        return _part(value, hint, path, tell)
-    return _simple(value, hint, path, tell) if hint in _PLAIN else value
+        return _part(value, hint, path, report)
+    return _simple(value, hint, path, report) if hint in _PLAIN else value
 
 
-def _each(values: Iterable[tuple[Any, Any, Any]], path: Path, tell: Tell) -> list[tuple[Any, Any]]:
-    """The values of a list or mapping by their places, each given with its type."""
-    found = []
-    wrong = False
-    for key, value, hint in values:
+def _each(elements: Iterable[tuple[Any, Any, Any]], path: Path, report: Tell) -> list[tuple[Any, Any]]:
+    """Parse the elements of a list or mapping, given as (key, value, type), and return (key, parsed value) pairs."""
+    parsed = []
+    has_errors = False
+    for key, value, hint in elements:
         try:
-            found.append((key, _value(value, hint, (*path, key), tell)))
+            parsed.append((key, _value(value, hint, (*path, key), report)))
         except _Unfit:
-            wrong = True
-    if wrong:
+            has_errors = True
+    if has_errors:
         raise _Unfit
-    return found
+    return parsed
 
 
-def _either(value: Any, kinds: Iterable[Any], path: Path, tell: Tell) -> Any:
-    """Of several types; what fits none of them is one problem, unless it is within the value."""
+def _either(value: Any, members: Iterable[Any], path: Path, report: Tell) -> Any:
+    """Parse a value as the first member of a union that accepts it.
+
+    If all members reject the value itself, their errors are combined into one. Errors in nested values are reported
+    separately.
+    """
     problems: list[tuple[Path, str, Violation, str]] = []
 
-    def note(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+    def collect(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
         problems.append((path, actual, violation, word))
 
-    for kind in kinds:
-        if kind is type(None):
+    for member in members:
+        if member is type(None):
             if value is None:
                 return None
             continue
         try:
-            return _value(value, kind, path, note)
+            return _value(value, member, path, collect)
         except _Unfit:
             pass
-    here = [violation for where, _, violation, _ in problems if where == path]
-    if len(here) == len(problems) > 1:
-        alternatives = tuple(dict.fromkeys(here))
-        raise _told(tell, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
-    for where, actual, violation, word in problems:
-        tell(where, actual, violation, word=word)
+    top_level = [violation for problem_path, _, violation, _ in problems if problem_path == path]
+    if len(top_level) == len(problems) > 1:
+        alternatives = tuple(dict.fromkeys(top_level))
+        raise _told(report, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
+    for problem_path, actual, violation, word in problems:
+        report(problem_path, actual, violation, word=word)
     raise _Unfit
 
 
-def _marked(value: Any, hint: Any, marks: Sequence[Any], path: Path, tell: Tell) -> Any:
-    """Of a type with marks. Where a value may be absent, they are about those that are there."""
-    for mark in marks:
-        if isinstance(mark, Expected):
+def _marked(value: Any, hint: Any, markers: Sequence[Any], path: Path, report: Tell) -> Any:
+    """Parse a value of an `Annotated` type. Constraints do not apply to an optional value that is None."""
+    for marker in markers:
+        if isinstance(marker, Expected):
             try:
-                return _marked(value, hint, [other for other in marks if other is not mark], path, silent)
+                return _marked(value, hint, [other for other in markers if other is not marker], path, silent)
             except _Unfit:
-                raise _broken(tell, path, value, InvalidValue(mark.text)) from None
-    meant = value
-    for mark in marks:
-        if isinstance(mark, Written):
+                raise _broken(report, path, value, InvalidValue(marker.text)) from None
+    parsed = value
+    for marker in markers:
+        if isinstance(marker, Written):
             try:
-                meant = mark.meant(meant)
+                parsed = marker.meant(parsed)
             except ValueError as error:
-                raise _broken(tell, path, value, InvalidValue(str(error))) from None
-    meant = _value(meant, hint, path, tell)
-    for mark in marks if meant is not None or hint is Any else ():
-        if isinstance(mark, Meta) and (violation := _validate_constraints(meant, mark)):
-            raise _told(tell, path, value, violation)
-        if isinstance(mark, Rule) and not mark.holds(meant):
-            raise _broken(tell, path, value, InvalidValue(mark.expected))
-        if isinstance(mark, Checked) and (violation := mark.validate(meant)):
-            raise _broken(tell, path, value, violation)
-    return meant
+                raise _broken(report, path, value, InvalidValue(str(error))) from None
+    parsed = _value(parsed, hint, path, report)
+    if parsed is None and hint is not Any:
+        return None
+    for marker in markers:
+        if isinstance(marker, Meta) and (violation := _validate_constraints(parsed, marker)):
+            raise _told(report, path, value, violation)
+        if isinstance(marker, Rule) and not marker.holds(parsed):
+            raise _broken(report, path, value, InvalidValue(marker.expected))
+        if isinstance(marker, Checked) and (violation := marker.validate(parsed)):
+            raise _broken(report, path, value, violation)
+    return parsed
 
 
-def _simple(value: Any, kind: type, path: Path, tell: Tell) -> Any:
-    if kind is float and isinstance(value, int) and not isinstance(value, bool):
+def _simple(value: Any, scalar_type: type, path: Path, report: Tell) -> Any:
+    if scalar_type is float and isinstance(value, int) and not isinstance(value, bool):
         if abs(value) > _LARGEST:
-            raise _told(tell, path, value, InvalidValue("a smaller number"))
+            raise _told(report, path, value, InvalidValue("a smaller number"))
         return float(value)
-    if not isinstance(value, kind) or (isinstance(value, bool) and kind is not bool):
-        number = isinstance(value, int | float) and kind is str
+    if not isinstance(value, scalar_type) or (isinstance(value, bool) and scalar_type is not bool):
+        needs_quotes = isinstance(value, int | float) and scalar_type is str
         raise _told(
-            tell, path, value, WrongType("text (in quotes)" if number else f"{_PLAIN[kind]}{_unit(value, path)}")
+            report,
+            path,
+            value,
+            WrongType("text (in quotes)" if needs_quotes else f"{_PLAIN[scalar_type]}{_unit(value, path)}"),
         )
     if isinstance(value, float) and not math.isfinite(value):
-        raise _told(tell, path, value, InvalidValue("a finite number"))
+        raise _told(report, path, value, InvalidValue("a finite number"))
     return value
 
 
 def _unit(value: Any, path: Path) -> str:
-    """For a text such as "300ms" in place of a number: which unit the number has, and what to write."""
-    unit = next((one for end, one in _UNITS.items() if path and str(path[-1]).endswith(end)), None)
+    """Return advice for a string such as "300ms" in a numeric field: its unit, and the number to write instead."""
+    unit = next((candidate for suffix, candidate in _UNITS.items() if path and str(path[-1]).endswith(suffix)), None)
     if unit is None or not isinstance(value, str) or not value[:1].isdigit():
         return ""
-    words, short = unit
-    time = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?) ?(ms|s|m|min|h)", value)
-    if time is None:
-        return f" of {words}, without the unit"
-    number = f"{float(time[1]) * _IN_MS[time[2]] / _IN_MS[short]:f}".rstrip("0").rstrip(".")
-    return f" of {words}: write {number}"
+    unit_name, unit_symbol = unit
+    duration = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?) ?(ms|s|m|min|h)", value)
+    if duration is None:
+        return f" of {unit_name}, without the unit"
+    number = f"{float(duration[1]) * _IN_MS[duration[2]] / _IN_MS[unit_symbol]:f}".rstrip("0").rstrip(".")
+    return f" of {unit_name}: write {number}"
 
 
 def _validate_constraints(value: Any, meta: Meta) -> Violation | None:
@@ -226,8 +255,8 @@ def _validate_constraints(value: Any, meta: Meta) -> Violation | None:
             ("below", meta.lt, operator.lt),
             ("atMost", meta.le, operator.le),
         )
-        for comparison, limit, holds in bounds:
-            if limit is not None and not holds(value, limit):
+        for comparison, limit, compare in bounds:
+            if limit is not None and not compare(value, limit):
                 return OutOfRange(comparison, limit)
         return None
     unit: Literal["characters", "entries"] = "characters" if isinstance(value, str) else "entries"
@@ -240,17 +269,24 @@ def _validate_constraints(value: Any, meta: Meta) -> Violation | None:
     return None
 
 
-def _told(tell: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
-    tell(path, shown(value), violation)
+def _told(report: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
+    """Report a problem with a value, and return the exception for the caller to raise."""
+    report(path, shown(value), violation)
     return _Unfit()
 
 
-def _broken(tell: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
-    """A rule of ours. For a mapping it is about which fields there are together, and how their numbers compare."""
+def _broken(report: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
+    """Report a problem like `_reject`, but describe a small mapping by its keys and numbers.
+
+    A rule on a mapping usually concerns which fields occur together, or how their numbers compare.
+    """
     if not isinstance(value, Mapping) or not 0 < len(value) <= _FIELDS_SHOWN:
-        return _told(tell, path, value, violation)
-    said = (f"{word}: {shown(one)}" if isinstance(one, int | float) else str(word) for word, one in value.items())
-    tell(path, ", ".join(said), violation)
+        return _told(report, path, value, violation)
+    descriptions = (
+        f"{key}: {shown(field_value)}" if isinstance(field_value, int | float) else str(key)
+        for key, field_value in value.items()
+    )
+    report(path, ", ".join(descriptions), violation)
     return _Unfit()
 
 

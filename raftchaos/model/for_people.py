@@ -1,4 +1,7 @@
-"""An experiment as people may see it: with its secrets hidden, see `model.hiding`."""
+"""Copies of an experiment and its parts with all secrets redacted, for API responses and reports.
+
+`raftchaos.model.hiding` defines how a field is declared secret.
+"""
 
 from __future__ import annotations
 
@@ -19,42 +22,49 @@ from raftchaos.records.record import from_plain, to_plain
 
 
 def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False) -> FaultView:
-    """A fault, as the API answers it. What a search explores stands beside its steps."""
+    """Return a fault as the API shows it. The parameters of an exploration are omitted, since they are shown
+    separately.
+    """
     return FaultView(type_, {} if type_ == EXPLORE else _parameters(type_, parameters), one_shot)
 
 
-def _parameters(type_: str, said: Mapping[str, Any]) -> dict[str, Any]:
-    """Of a fault from a package that this machine lacks nobody knows which are secret."""
+def _parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    """Redact a fault's parameters. If the fault's plug-in is not installed here, all of them are treated as secret."""
     if type_ == EXPLORE:
-        return {"exploration": to_plain(exploration_for_people(from_plain(said["exploration"], Exploration)))}
-    return shown(FAULTS[type_].parameters, said) if type_ in FAULTS else dict.fromkeys(said, HIDDEN)
+        return {"exploration": to_plain(exploration_for_people(from_plain(parameters["exploration"], Exploration)))}
+    return shown(FAULTS[type_].parameters, parameters) if type_ in FAULTS else dict.fromkeys(parameters, HIDDEN)
 
 
-def experiment_for_people(wanted: ResolvedOrchestration) -> ResolvedOrchestration:
-    """The whole experiment."""
-    probes = map(_probe, wanted.steady_state)
-    hooks = tuple(replace(one, asks=_probe(one.asks)) for one in wanted.hooks)
-    loads = (replace(one, sends=load_for_people(one.sends)) for one in wanted.load)
-    steps = tuple(map(_step, wanted.steps))
-    variables = dict.fromkeys(wanted.variables, HIDDEN)
-    wanted = replace(wanted, explore=wanted.explore and exploration_for_people(wanted.explore))
-    return replace(wanted, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables)
+def experiment_for_people(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+    """Return an experiment with the secrets of all its parts, and the values of all variables, redacted."""
+    probes = map(_probe, experiment.steady_state)
+    hooks = tuple(replace(hook, asks=_probe(hook.asks)) for hook in experiment.hooks)
+    loads = (replace(load, sends=load_for_people(load.sends)) for load in experiment.load)
+    steps = tuple(map(_step, experiment.steps))
+    variables = dict.fromkeys(experiment.variables, HIDDEN)
+    experiment = replace(experiment, explore=experiment.explore and exploration_for_people(experiment.explore))
+    return replace(
+        experiment, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables
+    )
 
 
-def exploration_for_people(wanted: Exploration) -> Exploration:
-    """What a search explores."""
-    candidates = (replace(one, parameters=_parameters(one.type, one.parameters)) for one in wanted.candidates)
-    return replace(wanted, candidates=tuple(candidates))
+def exploration_for_people(exploration: Exploration) -> Exploration:
+    """Return an exploration with the secrets of its candidate faults redacted."""
+    candidates = (
+        replace(candidate, parameters=_parameters(candidate.type, candidate.parameters))
+        for candidate in exploration.candidates
+    )
+    return replace(exploration, candidates=tuple(candidates))
 
 
 def findings_for_people(findings: Findings) -> Findings:
-    """What it has found."""
+    """Return the findings of an exploration without the search's internal state."""
     return replace(findings, memory=b"")
 
 
-def load_for_people(sends: LoadParameters) -> LoadParameters:
-    """What a load sends."""
-    return from_plain(shown(LoadParameters, to_plain(sends)), LoadParameters)
+def load_for_people(parameters: LoadParameters) -> LoadParameters:
+    """Return the parameters of a load with their secrets redacted."""
+    return from_plain(shown(LoadParameters, to_plain(parameters)), LoadParameters)
 
 
 def _probe(probe: ResolvedProbe) -> ResolvedProbe:
@@ -62,5 +72,5 @@ def _probe(probe: ResolvedProbe) -> ResolvedProbe:
 
 
 def _step(step: ResolvedStep) -> ResolvedStep:
-    faults = (replace(one, parameters=_parameters(one.type, one.parameters)) for one in step.faults)
+    faults = (replace(fault, parameters=_parameters(fault.type, fault.parameters)) for fault in step.faults)
     return replace(step, faults=tuple(faults))

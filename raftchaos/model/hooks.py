@@ -1,4 +1,4 @@
-"""hooks: what is done for an experiment before its first fault and after its last one, as documents say it."""
+"""The `hooks` of an experiment: actions that run before its first fault or after its last one."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.values import StepName
 
 
 class Hook(Part):
-    """A request or a command. What it says and expects is checked as for a probe of the same type."""
+    """An HTTP request or a command. `parameters` and `expect` are the same as for a probe of that type."""
 
     name: Annotated[StepName, "Name of the hook, unique in the orchestration."]
     at: Annotated[

@@ -1,4 +1,4 @@
-"""The ledger of a load: which of the writes that a service confirmed are still there after the faults."""
+"""The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.model.probes.base import TO_URL, is_url
 from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 RECORD: Final = "{record}"
-"""Stands for the name of a record in the requests of a load."""
+"""The placeholder in a load's requests that is replaced by the name of a record."""
 
 Defect = Literal["lost", "doubled", "outOfOrder"]
 
@@ -27,7 +27,7 @@ _PATHS: Final = {
     "postgres": r"/[^/]{1,63}",
     "kafka": r"/[A-Za-z0-9._-]{1,249}",
 }
-"""The stores that a load writes to by itself, with what follows their address."""
+"""The URL schemes of the data stores that a load can write to directly, each with the pattern of its path."""
 _QUERIES: Final = {
     "postgresql": ("sslmode=disable", "sslmode=require", "sslmode=verify-full"),
     "kafka": ("acks=1", "acks=all"),
@@ -35,7 +35,7 @@ _QUERIES: Final = {
 
 
 def protocol_of(url: str) -> str:
-    """What is spoken there: http, redis, postgresql or kafka; "" if that is no URL that a load can use."""
+    """Return a URL's protocol: "http", "redis", "postgresql" or "kafka". Return "" if a load cannot use the URL."""
     if is_url(url):
         return "http"
     scheme, _, rest = url.partition("://")
@@ -63,7 +63,9 @@ LoadUrl = Annotated[
 
 
 class Ledger(Part):
-    """Each request writes a numbered record. After the faults all are read, and compared with what was confirmed."""
+    """A write audit. Each request writes a numbered record. After the faults, the records are read back and compared
+    with the confirmed writes.
+    """
 
     read: Annotated[
         LoadUrl | None,
@@ -94,7 +96,7 @@ class Ledger(Part):
     ] = 15.0
 
     def validate_for(self, url: str, request: str) -> Violation | None:
-        """Check that the ledger suits a load of this URL. `request` is all that the load sends over HTTP."""
+        """Check that the audit suits a load with this URL. `request` joins the load's URL, body and header values."""
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
             return FieldConflict(f"ledger.read in the protocol of url, {protocol}")

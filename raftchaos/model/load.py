@@ -1,4 +1,4 @@
-"""What a load sends to a service."""
+"""The parameters of a load: the requests that raftchaos sends to a service, and their rate."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from raftchaos.model.probes.base import Address, FilePath
 from raftchaos.model.values import SentBody, SentHeaders, Token
 from raftchaos.model.violations import FieldConflict, Violation
 
-_LOAD_TIMEOUT: Final = 60.0  # of one request
+_LOAD_TIMEOUT: Final = 60.0
 
 
 class LoadParameters(Part):
-    """Requests that arrive at a constant rate, whether the service answers or not."""
+    """Requests that are sent at a constant rate, whether or not the service responds (an open-loop load)."""
 
     url: Annotated[
         LoadUrl | None,
@@ -54,10 +54,10 @@ class LoadParameters(Part):
     def validate(self) -> Violation | None:
         if (self.url is None) == (self.address is None):
             return FieldConflict("either url or address")
-        said = self.method != "GET" or self.headers or self.body is not None
-        if self.url is None and said:
+        has_http_fields = self.method != "GET" or self.headers or self.body is not None
+        if self.url is None and has_http_fields:
             return FieldConflict("url beside method, headers or body: nothing is sent to an address")
-        if self.url is not None and protocol_of(self.url) != "http" and (said or self.ledger is None):
+        if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
             return FieldConflict("`ledger: {}` beside the url of a store, and no method, headers or body")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")

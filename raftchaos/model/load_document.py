@@ -1,4 +1,4 @@
-"""load: requests for a service while the task lasts, as documents say it."""
+"""The `load` of an experiment: requests that raftchaos sends to a service while the task runs."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from raftchaos.model.values import StepName
 
 
 class Load(LoadParameters):
-    """Requests that arrive at an even rate, whether the service answers or not, from the acceptance of the task until
-    its end."""
+    """Requests that are sent at a constant rate, whether or not the service responds, from the time the task is
+    accepted until it ends.
+    """
 
     name: Annotated[StepName, "Name of the load, unique in the orchestration; probes of traffic name it."]
     from_: Annotated[
@@ -24,10 +25,10 @@ class Load(LoadParameters):
     ] = field(default="one", name="from")
 
     def asserted(self) -> tuple[ResolvedAssertion, ...]:
-        """What its ledger claims, if it has one."""
+        """Return the assertion that the write audit passes, if the load has one."""
         return () if self.ledger is None else (ResolvedAssertion(Claim.LEDGER, 0.0, self.name),)
 
     def resolved(self) -> ResolvedLoad:
-        """As the log carries it."""
-        sends = LoadParameters(**{name: getattr(self, name) for name in LoadParameters.__struct_fields__})
-        return ResolvedLoad(self.name, sends, rule_of(self.from_))
+        """Return the load in the form that the replicated log stores."""
+        parameters = LoadParameters(**{name: getattr(self, name) for name in LoadParameters.__struct_fields__})
+        return ResolvedLoad(self.name, parameters, rule_of(self.from_))

@@ -1,7 +1,7 @@
-"""Text and foreign data into documents, and documents into what a cluster is asked to do.
+"""The entry points that parse and validate documents, and resolve them into experiments.
 
-Nothing here reads a file: callers ask `check_size` first, so that a huge file is refused unread. Every function
-that raises `InvalidDocument` tells all problems at once, each with its file, path and line.
+This module reads no files. Callers use `check_size` first, so that a huge file is rejected without being read. Every
+`InvalidDocument` that is raised here lists all problems at once, each with its file, path and line.
 """
 
 from __future__ import annotations
@@ -37,47 +37,55 @@ __all__ = [
 
 _NOTHING: Final = Given()
 _WITHHELD: Final = InvalidValue("another; those of --set are shown")
-"""Replaces a violation whose facts could reveal a value from the environment."""
+"""The replacement for a violation whose facts could reveal the value of an environment variable."""
 _READ: Final = rf"{ENVIRONMENT}\W+(\w+)"
 
 
 def check_size(size: int, source: str) -> None:
-    """Raises InvalidDocument if a file of `size` bytes is too large to be a document."""
+    """Raise `InvalidDocument` if a file of `size` bytes is too large to be a document."""
     if size > limits.DOCUMENT:
-        found = f"{size:,} bytes"
+        actual = f"{size:,} bytes"
         expected = f"a document of at most {limits.DOCUMENT:,} bytes"
-        raise invalid([Problem(source, WHOLE, 1, found, SizeLimitExceeded(expected))])
+        raise invalid([Problem(source, WHOLE, 1, actual, SizeLimitExceeded(expected))])
 
 
 def load_documents(text: str | bytes, source: str) -> list[Document]:
-    """The documents of one file. Steps may name the scenarios of this file only; see `load_files`."""
+    """Load the documents of one file. Its steps can refer only to its own scenarios, unlike with `load_files`."""
     return load_files([(source, text)])
 
 
-def load_files(files: Iterable[tuple[str, str | bytes]], given: Given = _NOTHING) -> list[Document]:
-    """The documents of several files (name, text), checked together: steps may name the scenarios of all of them.
-    `given` sets their variables.
+def load_files(files: Iterable[tuple[str, str | bytes]], overrides: Given = _NOTHING) -> list[Document]:
+    """Load and validate the documents of several files, whose steps can refer to each other's scenarios.
 
-    Raises InvalidDocument with the problems of all files. It tells nothing of the environment but names.
+    Args:
+        files: The name and content of each file.
+        overrides: The user's values for the documents' variables.
+
+    Raises:
+        InvalidDocument: Any file has a problem. The error names environment variables, but never shows their values.
     """
     files = list(files)
     problems = Problems()
-    documents = _loaded(files, given, problems)
-    if problems.found and given.environment:
-        named = Problems()
-        _loaded(files, Given(given.settings, {name: f"${name}" for name in given.environment}), named)
-        read = {name for _, text in files for name in re.findall(_READ, str(text))}
-        told = f"a value from {', '.join(f'${name}' for name in sorted(read & given.environment.keys()))}"
-        known = {(one.path, one.violation) for one in named.found}
-        for place, one in enumerate(problems.found):
-            if one not in named.found:  # any of its words may be a secret
-                violation = one.violation if (one.path, one.violation) in known else _WITHHELD
-                problems.found[place] = replace(one, found=told, violation=violation, suggestion=None)
+    documents = _loaded(files, overrides, problems)
+    if problems.found and overrides.environment:
+        # Load again with placeholders for the environment's values. A problem that changes depends on such a value,
+        # so any part of its message may be a secret.
+        masked = Problems()
+        _loaded(files, Given(overrides.settings, {name: f"${name}" for name in overrides.environment}), masked)
+        referenced = {name for _, text in files for name in re.findall(_READ, str(text))}
+        description = (
+            f"a value from {', '.join(f'${name}' for name in sorted(referenced & overrides.environment.keys()))}"
+        )
+        safe_violations = {(problem.path, problem.violation) for problem in masked.found}
+        for index, problem in enumerate(problems.found):
+            if problem not in masked.found:
+                violation = problem.violation if (problem.path, problem.violation) in safe_violations else _WITHHELD
+                problems.found[index] = replace(problem, found=description, violation=violation, suggestion=None)
     problems.raise_if_any()
     return documents
 
 
-def _loaded(files: Iterable[tuple[str, str | bytes]], given: Given, problems: Problems) -> list[Document]:
+def _loaded(files: Iterable[tuple[str, str | bytes]], overrides: Given, problems: Problems) -> list[Document]:
     documents: list[Document] = []
     for source, text in files:
         check_size(len(text), source)
@@ -85,23 +93,27 @@ def _loaded(files: Iterable[tuple[str, str | bytes]], given: Given, problems: Pr
         if decoded is None:
             continue
         check_size(len(decoded.encode(errors="replace")), source)
-        before = len(problems.found)
-        raw = read_yaml(decoded, source, problems)
-        if not raw and len(problems.found) == before:
+        problem_count = len(problems.found)
+        raw_documents = read_yaml(decoded, source, problems)
+        if not raw_documents and len(problems.found) == problem_count:
             origin = Origin(source, {(): 1})
             problems.add(
                 origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec")
             )
-        found = (check_form(with_given(one.data, given), one.origin, problems) for one in raw)
-        documents.extend(document for document in found if document is not None)
+        checked = (
+            check_form(with_given(raw_document.data, overrides), raw_document.origin, problems)
+            for raw_document in raw_documents
+        )
+        documents.extend(document for document in checked if document is not None)
     check_together(documents, problems)
     return documents
 
 
 def resolve(documents: Sequence[Document]) -> list[ResolvedOrchestration]:
-    """The orchestrations among the documents with every scenario looked up and every default filled in.
+    """Return the experiments among the documents, with all scenarios looked up and all defaults filled in.
 
-    Raises InvalidDocument if a step names a scenario that is not among them, or with a parameter that is wrong.
+    Raises:
+        InvalidDocument: A step refers to an unknown scenario, or has an invalid parameter.
     """
     problems = Problems()
     resolved = check_together(documents, problems)
@@ -110,9 +122,15 @@ def resolve(documents: Sequence[Document]) -> list[ResolvedOrchestration]:
 
 
 def parse_submission(document: object, source: str, scenarios: Sequence[object] = ()) -> ResolvedOrchestration:
-    """A ChaosOrchestration that came as data, such as JSON, with the documents that its steps name.
+    """Resolve a ChaosOrchestration that was submitted as data, such as JSON.
 
-    Raises InvalidDocument; its problems have paths and no lines.
+    Args:
+        document: The experiment.
+        source: The name to use in error messages in place of a file name.
+        scenarios: The scenarios and nested experiments that its steps refer to.
+
+    Raises:
+        InvalidDocument: A document is invalid. The problems have paths but no lines.
     """
     problems = Problems()
     origin = Origin(source)
@@ -127,40 +145,47 @@ def parse_submission(document: object, source: str, scenarios: Sequence[object] 
 
 
 class Scheduled(NamedTuple):
-    """When a document is to run."""
+    """The `schedule` and `concurrencyPolicy` of a submitted document."""
 
     schedule: ScheduleDocument
     policy: ConcurrencyPolicy
 
     def of(self, orchestration: ResolvedOrchestration) -> Schedule:
-        """As the cluster keeps it, but for when it is due next."""
-        said = self.schedule
-        patience = said.starting_deadline_seconds
-        history = said.history_limit
+        """Return the schedule as the cluster stores it, without the time at which it is due next."""
+        spec = self.schedule
+        starting_deadline = spec.starting_deadline_seconds
+        history_limit = spec.history_limit
         return Schedule(
-            orchestration.name, orchestration, said.when(), self.policy, patience, history, suspended=said.suspend
+            orchestration.name,
+            orchestration,
+            spec.when(),
+            self.policy,
+            starting_deadline,
+            history_limit,
+            suspended=spec.suspend,
         )
 
 
 def parse_schedule(document: object) -> Scheduled | None:
-    """The schedule of a document that `parse_submission` has taken; None if it runs at once."""
+    """Return the schedule of a document that `parse_submission` has accepted, or None if it runs immediately."""
     if not isinstance(document, Mapping) or "schedule" not in document["spec"]:
         return None
-    known = check_form(document, Origin(""), Problems())
-    if known is None or not isinstance(known.model, ChaosOrchestration) or known.model.spec.schedule is None:
+    checked = check_form(document, Origin(""), Problems())
+    if checked is None or not isinstance(checked.model, ChaosOrchestration) or checked.model.spec.schedule is None:
         return None
-    return Scheduled(known.model.spec.schedule, ConcurrencyPolicy(known.model.spec.concurrency_policy))
+    return Scheduled(checked.model.spec.schedule, ConcurrencyPolicy(checked.model.spec.concurrency_policy))
 
 
 def check_scenario(document: object, source: str) -> None:
-    """A ChaosScenario that came as data. Raises InvalidDocument."""
+    """Validate a ChaosScenario that was submitted as data, and raise `InvalidDocument` if it is invalid."""
     problems = Problems()
-    found = _parsed(document, Origin(source), problems, (), "ChaosScenario")
-    check_together([] if found is None else [found], problems)
+    checked = _parsed(document, Origin(source), problems, (), "ChaosScenario")
+    check_together([] if checked is None else [checked], problems)
     problems.raise_if_any()
 
 
 def _parsed(data: object, origin: Origin, problems: Problems, prefix: Path, *kinds: str) -> Document | None:
+    """Validate the structure of a submitted document, which must be of one of the given kinds."""
     if _too_deep(data):
         problems.add(
             origin, prefix, f"more than {limits.DOCUMENT_DEPTH} levels", SizeLimitExceeded("a document of a few levels")
@@ -177,23 +202,24 @@ def _decoded(text: str | bytes, source: str, problems: Problems) -> str | None:
     if isinstance(text, str):
         return text.removeprefix("\ufeff")
     try:
-        return text.decode().removeprefix("\ufeff")  # a codec of its own could not be loaded in the sandbox
+        # The codec "utf-8-sig" could not be imported in the sandbox.
+        return text.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         line = text.count(b"\n", 0, error.start) + 1
-        found = f"the byte 0x{text[error.start]:02x}, which is no UTF-8"
-        problems.add(Origin(source, {(): line}), (), found, InvalidSyntax("text in YAML, encoded as UTF-8"))
+        actual = f"the byte 0x{text[error.start]:02x}, which is no UTF-8"
+        problems.add(Origin(source, {(): line}), (), actual, InvalidSyntax("text in YAML, encoded as UTF-8"))
         return None
 
 
 def _too_deep(data: object) -> bool:
-    """Whether data nests deeper than documents do; without recursion, for it may nest deeper than Python does."""
+    """Return whether data exceeds the nesting limit. This is iterative, because the data could overflow the stack."""
     level = [data]
     for _ in range(limits.DOCUMENT_DEPTH + 1):
         level = [
-            inner
+            child
             for value in level
             if isinstance(value, Mapping | list)
-            for inner in (value.values() if isinstance(value, Mapping) else value)
+            for child in (value.values() if isinstance(value, Mapping) else value)
         ]
         if not level:
             return False

@@ -1,4 +1,4 @@
-"""Whom an experiment is for, if its submitter only passes it on, as the operator of Kubernetes does."""
+"""The user on whose behalf an intermediary, such as the Kubernetes operator, submits an experiment."""
 
 from __future__ import annotations
 
@@ -16,16 +16,19 @@ _Text = Annotated[str, Meta(max_length=limits.CALLER_TEXT)]
 
 
 class Mandate(Record, frozen=True, omit_defaults=True):
-    """It gives no rights: where an experiment touches Kubernetes, this user must be allowed to create
-    ChaosOrchestrations, too."""
+    """The Kubernetes identity behind an experiment.
+
+    It only restricts, and never grants rights: wherever the experiment affects Kubernetes, this user must also be
+    allowed to create ChaosOrchestrations.
+    """
 
     user: _Text = ""
-    """A user of Kubernetes, as its API server names them; empty: nobody knows who it is."""
+    """The user's name according to the Kubernetes API server, or "" if the user is unknown."""
     uid: _Text = ""
     groups: Annotated[tuple[_Text, ...], Meta(max_length=GROUPS)] = ()
     extra: Mapping[str, tuple[_Text, ...]] = field(default_factory=dict)
-    """What else the API server knows of the user, for those who decide."""
+    """The additional attributes that the API server has for the user, which authorizers may consult."""
     within: _Text = ""
-    """The only namespace that may be reached, if nobody knows the user."""
+    """The only namespace that the experiment may affect if the user is unknown."""
     spared: tuple[_Text, ...] = ()
-    """Namespaces whose pods are left alone."""
+    """The namespaces whose pods must not be affected."""

@@ -1,4 +1,7 @@
-"""What a name may look like: of nodes, orchestrations, scenarios, pods, proxies, steps, labels and commands."""
+"""The syntax of names: for nodes, experiments, scenarios, pods, proxies, steps, labels and commands.
+
+Each `*_RULE` constant describes, for error messages, what the corresponding `is_*` function accepts.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +18,15 @@ LABEL_RULE: Final = f"at most {limits.LABEL} letters, digits, and . _ - / within
 COMMAND_RULE: Final = "a file name of the peer's plug-in folder first, then the arguments, without NUL characters"
 
 NAME_LETTERS: Final = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
-"""`NAME_RULE` as a regular expression, but for the length."""
+"""`NAME_RULE` as a regular expression, without the length limit."""
 
 POD_NAME_LETTERS: Final = rf"{NAME_LETTERS}(?:\.{NAME_LETTERS})*"
-"""`POD_NAME_RULE` as a regular expression, but for the length."""
+"""`POD_NAME_RULE` as a regular expression, without the length limit."""
 
 NEVER: Final = "kube-system"
-"""The namespace of what Kubernetes needs: without that nobody could end an experiment."""
+"""The namespace that is never a target: without the Kubernetes components in it, an experiment could not be stopped."""
 PROTECTED: Final = (NEVER, "kube-public", "kube-node-lease")
-"""The namespaces of Kubernetes' own."""
+"""The namespaces that belong to Kubernetes itself."""
 
 _NAME = re.compile(NAME_LETTERS)
 _POD_NAME = re.compile(POD_NAME_LETTERS)
@@ -33,30 +36,30 @@ _PROGRAM = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
 
 def is_name(text: str) -> bool:
-    """Whether the text is a DNS label, as every name of a node, orchestration or scenario is."""
+    """Return whether a string is a DNS label, as the names of nodes, experiments and scenarios must be."""
     return len(text) <= limits.NAME and _NAME.fullmatch(text) is not None
 
 
 def is_pod_name(text: str) -> bool:
-    """Whether the text can be the name of a pod of Kubernetes."""
+    """Return whether a string is a valid name for a Kubernetes pod."""
     return len(text) <= limits.POD_NAME and _POD_NAME.fullmatch(text) is not None
 
 
 def is_proxy_name(text: str) -> bool:
-    """Whether the text can be the name of a proxy. Clients of toxiproxy's API say `mysql_master` or `redis:6379`."""
+    """Return whether a string is a valid proxy name. Toxiproxy clients use names such as `redis:6379`."""
     return len(text) <= limits.PROXY_NAME and _PROXY_NAME.fullmatch(text) is not None
 
 
 def is_step_name(text: str) -> bool:
-    """Whether the text can be the name of a step: short, printable, no slash, no space at its ends."""
+    """Return whether a string is a valid step name: short, printable, without slashes or surrounding spaces."""
     return 0 < len(text) <= limits.NAME and text.isprintable() and text == text.strip() and "/" not in text
 
 
 def is_label(text: str) -> bool:
-    """Whether the text can be the key or the value of a label."""
+    """Return whether a string is a valid label key or value."""
     return len(text) <= limits.LABEL and _LABEL.fullmatch(text) is not None
 
 
-def is_command(words: list[str]) -> bool:
-    """Whether the words can name an executable of the operator's and its arguments."""
-    return bool(words) and _PROGRAM.fullmatch(words[0]) is not None and not any("\0" in word for word in words)
+def is_command(argv: list[str]) -> bool:
+    """Return whether a list is the file name of a plug-in executable, without a directory, followed by arguments."""
+    return bool(argv) and _PROGRAM.fullmatch(argv[0]) is not None and not any("\0" in argument for argument in argv)

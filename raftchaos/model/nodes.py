@@ -1,4 +1,4 @@
-"""A node: the record of a peer in the replicated registry."""
+"""The record of a peer in the cluster's replicated registry, which is called a node."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftchaos.records.record import Count, Record
 
 
 class NodeStatus(StrEnum):
-    """Whether a node answers the leader, and how well."""
+    """The health of a node as the leader sees it."""
 
     ACTIVE = "active"
     DEGRADED = "degraded"
@@ -18,50 +18,50 @@ class NodeStatus(StrEnum):
 
 
 class Trouble(Record, frozen=True, array_like=True):
-    """A time in which a node was not healthy, or the moment at which its peer had started again."""
+    """A period in which a node was unhealthy, or the instant at which its peer restarted."""
 
     what: str
-    """The reason of the runs that ended by it (`core.reasons`), or why the node was degraded."""
+    """The reason given to the runs that the incident ended (see `raftchaos.core.reasons`), or for the degradation."""
     since_ms: Count
-    """When the cluster knew of it."""
+    """The time at which the cluster learned of the incident."""
     until_ms: Count = 0
-    """0: it lasts."""
+    """The time at which the incident ended, or 0 if it is ongoing."""
     called: bool = False
-    """Whether clients called services through the node's proxies until then."""
+    """Whether clients had been using the node's proxies before the incident."""
 
 
 class Node(Record, frozen=True):
-    """One peer. Its identity is its name; addresses are data and may change."""
+    """A registered peer. Its name is its identity, while its addresses may change."""
 
     name: str
     incarnation: Count
-    """Grows with every start of the peer; never reused."""
+    """A number that increases with every start of the peer, and is never reused."""
     directory: str
-    """Id of its data directory. A peer without its data directory is a new member."""
+    """The ID of the peer's data directory. A peer that has lost its data directory counts as a new member."""
     raft_address: str
     api_address: str
     status: NodeStatus = NodeStatus.ACTIVE
     drained: bool = False
     labels: dict[str, str] = field(default_factory=dict)
     capabilities: tuple[str, ...] = ()
-    """What its machine can do, as the `needs` of the faults name it."""
+    """The features of the node's host, under the names that faults list in `needs`."""
     proxies: tuple[str, ...] = ()
-    """Names of its proxies."""
+    """The names of the node's proxies."""
     called: tuple[str, ...] = ()
-    """Those of them that clients have called lately."""
+    """The proxies that clients have used recently."""
     version: str = ""
     failed_index: Count = 0
-    """Index of the last NodeFailed about it; a ping must show this applied before it becomes active again."""
+    """The log index of the node's last `NodeFailed`. A ping must show it as applied before the node is active again."""
     reasons: tuple[str, ...] = ()
-    """Why it is degraded or failed."""
+    """The reasons why the node is degraded or failed."""
     notifiers: tuple[str, ...] = ()
-    """Names of the receivers that it hands notices to while it leads."""
+    """The names of the receivers that the node notifies while it is the leader."""
     environment: str = ""
-    """It takes experiments for this environment only; empty: all."""
+    """The only environment whose experiments the node accepts, or "" if it accepts all."""
     troubles: tuple[Trouble, ...] = ()
-    """The last ones, oldest first."""
+    """The most recent incidents, oldest first."""
 
     @property
     def schedulable(self) -> bool:
-        """Whether new runs may be given to it."""
+        """Whether new runs may be assigned to the node."""
         return self.status is NodeStatus.ACTIVE and not self.drained

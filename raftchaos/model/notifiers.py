@@ -1,11 +1,11 @@
-"""Whom a peer tells what must not be missed, as its config file says it.
+"""The `notifiers` section of a peer's configuration file, which lists the receivers of important events.
 
     notifiers:
       - {name: pager, type: webhook, url: "https://example.com/hooks/chaos", secret-file: /etc/raftchaos/pager.secret}
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
-With `only: failures` a receiver hears of no task that has passed, or was only observed. A URL of Slack is a secret
-itself and is read from a file, as the key of a webhook is. Both are read at the start.
+With `only: failures`, a receiver is not notified of tasks whose verdict is passed or observed. A Slack URL is itself a
+secret, so it is read from a file, like the key of a webhook. Both files are read at startup.
 """
 
 from __future__ import annotations
@@ -44,30 +44,34 @@ _LOOPBACK: Final = re.compile(r"127\.\d+\.\d+\.\d+|localhost|::1")
 
 @dataclass(frozen=True, slots=True)
 class NotifierSettings:
-    """One receiver. The same one has the same name on every peer."""
+    """The settings of one receiver. A receiver has the same name on every peer."""
 
     name: str
     type: str
     url: str
-    """Empty if it is in the file."""
+    """The receiver's URL, or "" if it is read from `file`."""
     file: str
-    """Path of the file with its secret."""
+    """The path of the file with the webhook's key or Slack's URL."""
     only_failures: bool = False
-    """Whether it hears of no task that has passed, or was only observed."""
+    """Whether tasks with the verdict passed or observed are left out."""
 
 
-def notifier_settings(said: list[dict[str, str]]) -> tuple[NotifierSettings, ...]:
-    """The receivers of a config file that `check_notifiers` has found right."""
+def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, ...]:
+    """Convert the entries that `check_notifiers` has accepted into settings."""
     return tuple(
         NotifierSettings(
-            one["name"], one["type"], one.get("url", ""), one.get("secret-file") or one["url-file"], _ONLY in one
+            entry["name"],
+            entry["type"],
+            entry.get("url", ""),
+            entry.get("secret-file") or entry["url-file"],
+            _ONLY in entry,
         )
-        for one in said
+        for entry in entries
     )
 
 
 def check_notifiers(value: object, origin: Origin, problems: Problems) -> None:
-    """Notes what is wrong with the value of `notifiers` in a config file."""
+    """Validate the value of `notifiers` in a configuration file, and add any errors to `problems`."""
     if not isinstance(value, list):
         problems.add(origin, ("notifiers",), shown(value), WrongType("a list of {name, type, …}"))
         return
@@ -75,37 +79,37 @@ def check_notifiers(value: object, origin: Origin, problems: Problems) -> None:
         problems.add(
             origin, ("notifiers",), f"{len(value)} notifiers", SizeLimitExceeded(f"at most {limits.NOTIFIERS}")
         )
-    taken: set[str] = set()
-    for number, one in enumerate(value):
-        here = ("notifiers", number)
-        if not isinstance(one, dict) or one.get("type") not in TYPES:
-            problems.add(origin, here, shown(one), WrongType(f"a notifier of the type {format_choices(TYPES)}"))
+    used_names: set[str] = set()
+    for index, entry in enumerate(value):
+        path = ("notifiers", index)
+        if not isinstance(entry, dict) or entry.get("type") not in TYPES:
+            problems.add(origin, path, shown(entry), WrongType(f"a notifier of the type {format_choices(TYPES)}"))
             continue
-        known = _FIELDS[one["type"]]
-        for key in sorted(one.keys() - {*known, _ONLY}):
-            problems.add(origin, (*here, key), "an unknown field", UnknownField(known), word=key)
-        if one.get(_ONLY, _FAILURES) != _FAILURES:
-            problems.add(origin, (*here, _ONLY), shown(one[_ONLY]), NotAChoice((_FAILURES,)))
-        for key in known:
-            if violation := _validate_field(key, one.get(key)):
-                problems.add(origin, (*here, key), "a URL" if "url" in key else shown(one.get(key)), violation)
-        if one.get("name") in taken:
-            problems.add(origin, (*here, "name"), f"{one['name']} again", DuplicateName("each name once"))
-        taken.add(str(one.get("name")))
+        required_keys = _FIELDS[entry["type"]]
+        for key in sorted(entry.keys() - {*required_keys, _ONLY}):
+            problems.add(origin, (*path, key), "an unknown field", UnknownField(required_keys), word=key)
+        if entry.get(_ONLY, _FAILURES) != _FAILURES:
+            problems.add(origin, (*path, _ONLY), shown(entry[_ONLY]), NotAChoice((_FAILURES,)))
+        for key in required_keys:
+            if violation := _validate_field(key, entry.get(key)):
+                problems.add(origin, (*path, key), "a URL" if "url" in key else shown(entry.get(key)), violation)
+        if entry.get("name") in used_names:
+            problems.add(origin, (*path, "name"), f"{entry['name']} again", DuplicateName("each name once"))
+        used_names.add(str(entry.get("name")))
 
 
 def good_url(text: str) -> bool:
-    """Whether notices may be sent there: nobody between reads them."""
+    """Return whether a URL is well-formed and safe from eavesdropping: HTTPS, or HTTP to a loopback address."""
     try:
         parts = urlsplit(text)
         host = parts.hostname
         port = parts.port
     except ValueError:
         return False
-    plain = parts.scheme == "http" and host is not None and _LOOPBACK.fullmatch(host) is not None
-    fine = len(text) <= limits.PROBE_TEXT and bool(host) and port != 0 and not parts.username
-    fine = fine and not re.search(r"[\x00-\x20\x7f]", text)
-    return fine and (parts.scheme == "https" or plain)
+    is_local_http = parts.scheme == "http" and host is not None and _LOOPBACK.fullmatch(host) is not None
+    is_well_formed = len(text) <= limits.PROBE_TEXT and bool(host) and port != 0 and not parts.username
+    is_well_formed = is_well_formed and not re.search(r"[\x00-\x20\x7f]", text)
+    return is_well_formed and (parts.scheme == "https" or is_local_http)
 
 
 def _validate_field(key: str, value: Any) -> Violation | None:

@@ -1,4 +1,8 @@
-"""A search with `identity: none`: each set of faults is a step for all requests, and what that costs."""
+"""The steps of a sequential exploration (`identity: none`), and a warning about its cost.
+
+If the services propagate no header, faults cannot be limited to single requests. Each fault set then becomes an
+ordinary step that affects all requests.
+"""
 
 from __future__ import annotations
 
@@ -11,33 +15,38 @@ from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, Resol
 from raftchaos.model.weak_spots import Exploration, Faults
 
 SET_SECONDS: Final = 20.0
-"""How long each set is active, if nobody says otherwise."""
-_REST: Final = 0.25  # of that time between two sets: what one has delayed must not count against the next
+"""The default time for which each fault set is active."""
+_REST: Final = 0.25
+"""The pause before a set, relative to its duration. Requests that one set delayed must not count against the next."""
 
 
 def sets_of(exploration: Exploration) -> Iterator[Faults]:
-    """All that may be tried, the smaller ones first: at most one fault of each proxy, and no known weak spot."""
+    """Yield the fault sets to try, smallest first. Each has at most one fault per proxy and no accepted weak spot."""
     candidates = exploration.candidates
-    known = set(exploration.known)
-    found: set[Faults] = {()}
+    accepted = set(exploration.known)
+    eligible: set[Faults] = {()}
     for size in range(1, exploration.at_once + 1):
-        places = range(len(candidates)) if size == 1 else sorted({place for one in found for place in one})
-        for faults in combinations(places, size):
-            apart = len({candidates[place].proxy for place in faults}) == size
-            if apart and faults not in known and found.issuperset(combinations(faults, size - 1)):
-                found.add(faults)
+        indexes = (
+            range(len(candidates)) if size == 1 else sorted({index for fault_set in eligible for index in fault_set})
+        )
+        for faults in combinations(indexes, size):
+            has_distinct_proxies = len({candidates[index].proxy for index in faults}) == size
+            if has_distinct_proxies and faults not in accepted and eligible.issuperset(combinations(faults, size - 1)):
+                eligible.add(faults)
                 yield faults
 
 
 def step_of(exploration: Exploration, faults: Faults, seconds: float, disarm: tuple[str, ...]) -> ResolvedStep:
-    """The step of a set. It is a stage: a breach ends it, and not the task."""
-    chosen = [exploration.candidates[place] for place in faults]
+    """Return the step that tries a fault set. It is a search stage, so a breach ends the step but not the task."""
+    chosen = [exploration.candidates[index] for index in faults]
     name = " + ".join(map(str, chosen))
-    places = f" {'+'.join(map(str, faults))}"  # long names stay different
+    suffix = f" {'+'.join(map(str, faults))}"  # This keeps truncated names unique.
     return ResolvedStep(
-        name if len(name) <= limits.NAME else name[: limits.NAME - len(places)] + places,
-        ", ".join(one.type for one in chosen),
-        tuple(ResolvedFault(one.type, {**one.parameters, "proxy": [one.proxy]}) for one in chosen),
+        name if len(name) <= limits.NAME else name[: limits.NAME - len(suffix)] + suffix,
+        ", ".join(candidate.type for candidate in chosen),
+        tuple(
+            ResolvedFault(candidate.type, {**candidate.parameters, "proxy": [candidate.proxy]}) for candidate in chosen
+        ),
         seconds,
         delay_before_seconds=_REST * seconds,
         continue_on_failure=True,
@@ -46,17 +55,20 @@ def step_of(exploration: Exploration, faults: Faults, seconds: float, disarm: tu
     )
 
 
-def price(wanted: ResolvedOrchestration) -> str:
-    """What such a search costs, as a sentence; empty of any other experiment."""
-    if wanted.explore is None or not wanted.one_by_one:
+def price(experiment: ResolvedOrchestration) -> str:
+    """Return a warning about the duration and impact of a sequential exploration, or "" for any other experiment."""
+    if experiment.explore is None or not experiment.one_by_one:
         return ""
-    seconds = sum(step.delay_before_seconds + step.duration_seconds for step in wanted.steps)
-    late = f", but its deadline ends it after {_length(wanted.deadline_seconds)}" * (seconds > wanted.deadline_seconds)
+    seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
+    deadline_note = ""
+    if seconds > experiment.deadline_seconds:
+        deadline_note = f", but its deadline ends it after {_length(experiment.deadline_seconds)}"
+    sets = "sets" if len(experiment.steps) > 1 else "set"
     return (
-        f"{wanted.name} hits all customers: up to {len(wanted.steps)} set{'s' * (len(wanted.steps) > 1)} of faults, "
-        f"one after another, for {wanted.steps[0].duration_seconds:g} s each. That takes about {_length(seconds)} if "
-        f"nothing breaks{late}. Each weak spot is an outage until the steady state notices it; the search ends when "
-        f"{wanted.explore.failures_at_most} requests have failed."
+        f"{experiment.name} hits all customers: up to {len(experiment.steps)} {sets} of faults, one after another, "
+        f"for {experiment.steps[0].duration_seconds:g} s each. That takes about {_length(seconds)} if nothing "
+        f"breaks{deadline_note}. Each weak spot is an outage until the steady state notices it; the search ends when "
+        f"{experiment.explore.failures_at_most} requests have failed."
     )
 
 

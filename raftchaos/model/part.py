@@ -1,4 +1,9 @@
-"""What all parts of a document have in common, and the marks by which the type of a field says what it takes."""
+"""The base class of document sections, and the annotations that declare what their fields accept.
+
+A field is declared as `Annotated[TYPE, ..., "Description."]`. The string documents the field. The other annotations are
+msgspec's `Meta` constraints and the classes of this module. Validation, JSON schemas and reference pages are all
+derived from these declarations.
+"""
 
 from __future__ import annotations
 
@@ -12,40 +17,43 @@ from msgspec import NODEFAULT, Struct, StructMeta, field, structs
 from raftchaos.model.violations import Violation
 
 INTERNAL: Final = object()
-"""The mark of a field that documents do not have."""
+"""The annotation of a field that cannot be set in a document."""
 
 
 class Rule(NamedTuple):
-    """What a value must fulfil beside its type and range."""
+    """An annotation with a predicate that a value must satisfy, in addition to its type and range."""
 
     holds: Callable[[Any], object]
     expected: str
-    """What would be right, for the message."""
+    """A description of the valid values, for the error message."""
 
 
 class Checked(NamedTuple):
-    """What a value must fulfil beside its type and range, if the message has to say what is wrong with this one."""
+    """An annotation with a function that validates a value and can say what is wrong with it."""
 
     validate: Callable[[Any], Violation | None]
-    """Returns None if the value is valid."""
+    """A function that returns the violation, or None if the value is valid."""
 
 
 class Expected(NamedTuple):
-    """Whatever is wrong with a value is one problem, told in these words."""
+    """An annotation that replaces all errors in a value by a single one, which says that `text` was expected."""
 
     text: str
 
 
 class Written(NamedTuple):
-    """A value that may be written in another way, too."""
+    """An annotation that allows an alternative notation for a value."""
 
     meant: Callable[[Any], Any]
-    """What a written value stands for. It gets anything, and returns what it does not know. Raises ValueError with what
-    would be right."""
+    """A function that converts the notation to the regular form, before the value is validated.
+
+    It receives values of any type, and returns those that it does not recognize unchanged. To reject a value, it raises
+    `ValueError` with a description of the valid values.
+    """
 
 
 class Schema(Struct, frozen=True, eq=False):
-    """What JSON schemas say of a value, if its type does not tell it."""
+    """An annotation that replaces the JSON schema which would be derived from the type."""
 
     said: Mapping[str, Any]
 
@@ -55,17 +63,17 @@ def _as_list(value: Any) -> Any:
 
 
 ONE_OR_MORE: Final = Written(_as_list)
-"""A list that may be written as its only value."""
+"""The annotation of a list that may be written as its single element."""
 OR_DATA: Final = Written(
     lambda value: json.dumps(value, ensure_ascii=False) if isinstance(value, dict | list) else value
 )
-"""A text that may be written as data: it is that data in JSON then."""
+"""The annotation of a string that may be written as a mapping or list, which is then encoded as JSON."""
 ONCE: Final = Rule(lambda names: len(set(names)) == len(names), "each name once")
-"""The mark of a list in which no name stands twice."""
+"""The annotation of a list that must not contain duplicates."""
 
 
 class _ByName(StructMeta):
-    """Fields are given by name, so that required ones can come after others, as in the classes that add some."""
+    """A metaclass that makes fields keyword-only, so that subclasses can add required fields after optional ones."""
 
     def __new__(mcs, *args: Any, **options: Any) -> _ByName:
         return super().__new__(mcs, *args, **{"kw_only": True, **options})
@@ -73,64 +81,82 @@ class _ByName(StructMeta):
 
 @dataclass_transform(field_specifiers=(field,), kw_only_default=True, frozen_default=True)
 class Part(Struct, metaclass=_ByName, frozen=True, rename="camel"):
-    """A mapping of a document. The text in the type of a field is its documentation; one that documents do not have is
-    marked `INTERNAL` instead."""
+    """The base class of every mapping in a document.
+
+    Each field is annotated with a description, or with `INTERNAL` if documents cannot set it. Documents spell field
+    names in camelCase.
+    """
 
     @classmethod
-    def written(cls, said: Mapping[str, Any]) -> Mapping[str, Any]:
-        """What a document says, with what follows from it, before it is checked."""
-        return said
+    def written(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Rewrite the raw mapping before it is validated. Subclasses override this to accept other notations."""
+        return data
 
     def validate(self) -> Violation | None:
-        """Check that the fields, each of which is valid, go together. Return None if they do."""
+        """Check that the individually valid fields are consistent. Return the violation, or None if they are."""
         return None
 
     def complete(self) -> dict[str, Any]:
-        """All fields with their defaults, as plain data; what is absent has no value at all."""
+        """Return the fields as plain data under their document keys, with defaults and without None values."""
         values = ((field.word, getattr(self, field.name)) for field in fields_of(type(self)))
-        return {word: _plain(value) for word, value in values if value is not None}
+        return {key: _plain(value) for key, value in values if value is not None}
 
 
 class Field(NamedTuple):
-    """A field that documents have."""
+    """The declaration of a field that documents can set."""
 
     name: str
+    """The name of the Python attribute."""
     word: str
-    """Its name in documents."""
+    """The name in documents."""
     type: Any
     text: str
-    """Its documentation."""
     required: bool
     default: Any
-    """None if it is required."""
+    """The default value, or None if the field is required."""
 
 
 @cache
-def fields_of(part: type[Part]) -> tuple[Field, ...]:
-    """The fields that documents have. Raises TypeError for one that says neither what it means nor that it is none."""
-    found = []
-    for one in structs.fields(part):
-        marks = get_args(one.type)[1:]
-        if INTERNAL in marks:
+def fields_of(model: type[Part]) -> tuple[Field, ...]:
+    """Return the fields of a model that documents can set.
+
+    Raises:
+        TypeError: A field has neither a description nor the annotation `INTERNAL`.
+    """
+    fields = []
+    for struct_field in structs.fields(model):
+        markers = get_args(struct_field.type)[1:]
+        if INTERNAL in markers:
             continue
-        text = next((mark for mark in marks if isinstance(mark, str)), None)
-        if text is None:
-            raise TypeError(f'{part.__name__}.{one.name} says nothing: Annotated[TYPE, "What it means."], or INTERNAL')
-        default = None if one.default is NODEFAULT else one.default
-        if one.default_factory is not NODEFAULT:
-            default = one.default_factory()
-        found.append(Field(one.name, one.encode_name, one.type, text, one.required, default))
-    return tuple(found)
+        description = next((marker for marker in markers if isinstance(marker, str)), None)
+        if description is None:
+            raise TypeError(
+                f'{model.__name__}.{struct_field.name} says nothing: Annotated[TYPE, "What it means."], or INTERNAL'
+            )
+        default = None if struct_field.default is NODEFAULT else struct_field.default
+        if struct_field.default_factory is not NODEFAULT:
+            default = struct_field.default_factory()
+        fields.append(
+            Field(
+                struct_field.name,
+                struct_field.encode_name,
+                struct_field.type,
+                description,
+                struct_field.required,
+                default,
+            )
+        )
+    return tuple(fields)
 
 
 @cache
-def words_of(part: type[Part]) -> tuple[str, ...]:
-    """The names of these fields in documents."""
-    return tuple(field.word for field in fields_of(part))
+def words_of(model: type[Part]) -> tuple[str, ...]:
+    """Return the keys that documents can use in a model."""
+    return tuple(field.word for field in fields_of(model))
 
 
 def part_in(hint: Any) -> type[Part] | None:
-    """The part in a type such as list[Step] or TargetNodes | None."""
+    """Return the model class within a type such as `list[Step]` or `TargetNodes | None`, if there is one."""
     if isinstance(hint, type) and issubclass(hint, Part):
         return hint
     return next(filter(None, map(part_in, get_args(hint))), None)
@@ -140,5 +166,5 @@ def _plain(value: Any) -> Any:
     if isinstance(value, Part):
         return value.complete()
     if isinstance(value, dict):
-        return {key: _plain(one) for key, one in value.items()}
+        return {key: _plain(child) for key, child in value.items()}
     return [*map(_plain, value)] if isinstance(value, list) else value

@@ -1,4 +1,4 @@
-"""How the kubelet asks whether a pod is alive and ready, by what arrives at the pod's ports."""
+"""The kubelet's liveness and readiness probes, described so that a proxy at a pod's port can recognize them."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from typing import Final
 from raftchaos.records.record import Count, Record
 
 KUBELET: Final = "kube-probe/"
-"""How the kubelet's User-Agent begins, unless the pod names another one."""
+"""The prefix of the kubelet's User-Agent, unless the pod's probe sets another one."""
 GRPC: Final = "/grpc.health.v1.Health/Check"
 
 SPARED: Final = "kubeletProbes"
-"""The safety net that keeps the faults of proxies off these requests."""
+"""The name of the safety net that exempts the kubelet's requests from proxy faults."""
 
 
 class PodProbe(Record, frozen=True, array_like=True):
-    """One probe over the network."""
+    """An HTTP, gRPC or TCP probe of a pod."""
 
     port: Count
     path: str = ""
-    """Path and query of its request; that of a gRPC probe is GRPC. Empty: it only connects."""
+    """The path and query of the request. It is `GRPC_HEALTH_PATH` for a gRPC probe, and empty for a TCP probe."""
     agent: str = KUBELET
-    """How its User-Agent begins."""
+    """The prefix of the request's User-Agent."""
     tls: bool = False
-    """Nobody but the pod can read it."""
+    """Whether the request is encrypted, so that only the pod can read it."""

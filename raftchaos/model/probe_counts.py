@@ -1,4 +1,7 @@
-"""The counts of a probe under faults. They are separate from `judged`, so that clients need not import all reasons."""
+"""The counts of a probe under faults.
+
+They are separate from `raftchaos.model.judged`, so that clients need not import all reasons.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +9,15 @@ from raftchaos.records.record import Count, Record
 
 
 class Under(Record, frozen=True, array_like=True):
-    """What a probe has seen while faults were active."""
+    """The results of a probe while faults were active."""
 
     asked: Count = 0
-    """How many answers there were; of traffic, requests."""
+    """The number of probe results or, for a traffic probe, of requests."""
     bad: Count = 0
+    """The number of those that failed."""
     outage_ms: Count = 0
-    """How long nobody was served at a time, at most."""
+    """The longest period in which no request was served."""
 
     def plus(self, other: Under) -> Under:
-        """Both together."""
+        """Return the combination of both: the sums of the counts, and the longer outage."""
         return Under(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))

@@ -1,4 +1,8 @@
-"""What is wrong with a document: where it is, what was found, what was expected, and what was probably meant."""
+"""Validation problems: their location, their collection, and the descriptions of values in their messages.
+
+A `Problem` says where a document is invalid, what was found there, which rule that violates, and what the author
+probably meant. `Problems` collects them and raises them together as one `InvalidDocument`.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +20,21 @@ from raftchaos.model.problem_text import format_expectation, format_problem
 from raftchaos.model.violations import ChoiceViolation, MissingField, Violation
 
 Path = tuple[str | int, ...]
-"""Field names and indexes that lead from the document to a value."""
+"""The field names and list indexes that lead from the root of a document to a value."""
 
 WHOLE: Final = "(document)"
-"""How the path of the document itself is written."""
+"""The text that stands for the empty path in messages."""
 
 A_VALUE: Final = MissingField("a value; without this line the default counts")
-"""What stands behind a name that has nothing after it: an empty `names:` would else mean every node."""
+"""The violation of a key without a value. If that were allowed, an empty `names:` would select every node."""
 
-_SHOWN = 60  # characters of a value that a message shows
+_SHOWN = 60  # Messages truncate longer values.
 _MAX_REPORTED_CHOICES = 100  # A document can define thousands of names, and each problem would repeat them.
-_COMPARED = 100  # words that a typo is compared with, which takes up to a quarter of a millisecond each
+_COMPARED = 100  # Comparing a typo with one candidate takes up to 0.25 ms.
 
 
 class Problem(Struct, frozen=True):
-    """A violation and its place in a document. `line` starts at 1, and is None for data that did not come as text."""
+    """A violation and its location. `line` starts at 1, and is None for data that was not parsed from text."""
 
     file: str
     path: str
@@ -42,11 +46,11 @@ class Problem(Struct, frozen=True):
 
     @property
     def message(self) -> str:
-        """The problem as a sentence, without its place."""
+        """The problem as a sentence, without its location."""
         return format_problem(self.found, self.violation, self.suggestion)
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the problem as plain data: the code and facts of its violation, its place, and its words."""
+        """Return the problem as plain data: the code and facts of its violation, its location, and its message."""
         facts: dict[str, Any] = to_builtins(self.violation)
         facts.pop("requirement", None)  # It is part of `expected`.
         if isinstance(self.violation, ChoiceViolation):
@@ -67,18 +71,27 @@ class Problem(Struct, frozen=True):
         return f"{location}: {self.path}: {self.message}"
 
 
-class Origin(Struct, frozen=True):
-    """Where a document came from: a file's name, and the line on which each value starts, if it was text.
+class WrongExpression(Exception):
+    """An expression cannot be evaluated. The arguments are those of `Problems.add`."""
 
-    `spoiled` are paths that could not be read: their problem is told once, and nothing else at or below them.
-    """
+    def __init__(self, actual: str, violation: Violation, *, word: str = "") -> None:
+        super().__init__(format_problem(actual, violation))
+        self.found = actual
+        self.violation = violation
+        self.word = word
+
+
+class Origin(Struct, frozen=True):
+    """The source of a document, which is needed to report the location of a problem."""
 
     file: str
     lines: Mapping[Path, int] | None = None
+    """The line on which each value starts, or None if the document was not parsed from text."""
     spoiled: Set[Path] = frozenset()
+    """The values that could not be read. Each has been reported once, and further problems inside it are suppressed."""
 
     def line(self, path: Path) -> int | None:
-        """The line of a value, or of the nearest thing around it; None for data that was no text."""
+        """Return the line of a value or of its nearest ancestor, or None if the document was not parsed from text."""
         if self.lines is None:
             return None
         for end in range(len(path), -1, -1):
@@ -87,12 +100,12 @@ class Origin(Struct, frozen=True):
         return 1
 
     def is_spoiled(self, path: Path) -> bool:
-        """Whether the value, or something around it, could not be read."""
+        """Return whether the value or one of its ancestors could not be read."""
         return bool(self.spoiled) and any(path[:end] in self.spoiled for end in range(len(path) + 1))
 
 
 class Problems(Struct):
-    """Problems as they are found."""
+    """A collection of problems, without duplicates and in the order of their discovery."""
 
     found: list[Problem] = field(default_factory=list)
     _seen: set[Problem] = field(default_factory=set)
@@ -120,44 +133,47 @@ class Problems(Struct):
             violation,
             suggestion,
         )
-        if problem not in self._seen:  # two faults of a scenario may both refuse the same parameter
+        if problem not in self._seen:  # Two faults of a scenario may both reject the same parameter.
             self._seen.add(problem)
             self.found.append(problem)
 
     def raise_if_any(self) -> None:
-        """Raises InvalidDocument with all problems, in the order of the files and lines."""
+        """Raise `InvalidDocument` if any problem has been recorded."""
         if self.found:
             raise invalid(self.found)
 
 
 def invalid(problems: Sequence[Problem]) -> InvalidDocument:
-    """The error that tells all these problems; `details["problems"]` has them as dicts, in the same order."""
+    """Return an error that lists the problems by file and line. `details["problems"]` has them as dicts."""
     files = list(dict.fromkeys(problem.file for problem in problems))
-    ordered = sorted(problems, key=lambda p: (files.index(p.file), p.line or 0))
-    shown = [f"  {problem}" for problem in ordered[: limits.PROBLEMS_SHOWN]]
-    if len(ordered) > len(shown):
-        shown.append(f"  … and {len(ordered) - len(shown)} more")
+    ordered = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
+    lines = [f"  {problem}" for problem in ordered[: limits.PROBLEMS_SHOWN]]
+    if len(ordered) > len(lines):
+        lines.append(f"  … and {len(ordered) - len(lines)} more")
     return InvalidDocument(
-        str(ordered[0]) if len(ordered) == 1 else "\n".join([f"{len(ordered)} problems in {', '.join(files)}", *shown]),
-        details={"problems": [p.to_dict() for p in ordered[: limits.PROBLEMS_SHOWN]], "count": len(ordered)},
+        str(ordered[0]) if len(ordered) == 1 else "\n".join([f"{len(ordered)} problems in {', '.join(files)}", *lines]),
+        details={
+            "problems": [problem.to_dict() for problem in ordered[: limits.PROBLEMS_SHOWN]],
+            "count": len(ordered),
+        },
     )
 
 
 def path_text(path: Path) -> str:
-    """A path as people write it: spec.steps[1].durationSeconds."""
+    """Format a path as in `spec.steps[1].durationSeconds`."""
     text = ""
-    for part in path:
-        if isinstance(part, int):
-            text += f"[{part}]"
-        elif part.replace("_", "a").replace("-", "a").isalnum() and len(part) <= _SHOWN:
-            text += f".{part}" if text else part
+    for segment in path:
+        if isinstance(segment, int):
+            text += f"[{segment}]"
+        elif segment.replace("_", "a").replace("-", "a").isalnum() and len(segment) <= _SHOWN:
+            text += f".{segment}" if text else segment
         else:
-            text += f"[{_short(json.dumps(part, ensure_ascii=False))}]"
+            text += f"[{_short(json.dumps(segment, ensure_ascii=False))}]"
     return text or WHOLE
 
 
 def shown(value: object) -> str:
-    """What a value is, in a few words."""
+    """Describe a value in a few words, for an error message."""
     if value is None:
         return "nothing (null)"
     if isinstance(value, bool):
@@ -176,33 +192,37 @@ def shown(value: object) -> str:
 
 
 def quote_name(name: object) -> str:
-    """Return a name in quotes, shortened for a message. Anything but a name is described as by `shown`."""
+    """Return a name in quotes, shortened for a message. Other values are described by `format_value`."""
     if isinstance(name, str) and name:
         return _short(json.dumps(name, ensure_ascii=False))
     return shown(name)
 
 
 def nulls(value: object, path: Path) -> Iterator[Path]:
-    """Where a value of a document has nothing in it, `path` being that of the value."""
+    """Yield the path of every null within a value, which is itself located at `path`."""
     if value is None:
         yield path
     elif isinstance(value, Mapping | list):
-        for key, inner in value.items() if isinstance(value, Mapping) else enumerate(value):
-            yield from nulls(inner, (*path, key))
+        children = value.items() if isinstance(value, Mapping) else enumerate(value)
+        for key, child in children:
+            yield from nulls(child, (*path, key))
 
 
-def nearest(word: str, known: Iterable[str]) -> str | None:
-    """The known word that this one is probably a typo of; of many, the first ones are compared."""
+def nearest(word: str, candidates: Iterable[str]) -> str | None:
+    """Return the candidate of which `word` is probably a misspelling, or None.
+
+    Case, hyphens and underscores are ignored. Only the first `_MAX_SPELLING_CANDIDATES` are compared by similarity.
+    """
     if len(word) > 2 * limits.NAME:
         return None
-    known = list(known)
-    folded = {_fold(candidate): candidate for candidate in known}
-    if _fold(word) in folded:
-        return folded[_fold(word)]
-    import difflib  # late: commands start faster without it
+    candidates = list(candidates)
+    by_normalized = {_fold(candidate): candidate for candidate in candidates}
+    if _fold(word) in by_normalized:
+        return by_normalized[_fold(word)]
+    import difflib  # Imported lazily, so that commands start faster.
 
-    close = difflib.get_close_matches(_fold(word), list(folded)[:_COMPARED], n=1, cutoff=0.6)
-    return folded[close[0]] if close else None
+    matches = difflib.get_close_matches(_fold(word), list(by_normalized)[:_COMPARED], n=1, cutoff=0.6)
+    return by_normalized[matches[0]] if matches else None
 
 
 def spelling_hint(word: str, valid_words: Iterable[str]) -> DidYouMean | ValidChoices:
@@ -231,8 +251,10 @@ def _number(value: float) -> str:
 
 
 def _printable(text: str) -> str:
-    """The text with everything escaped that could disturb a terminal or has no place in UTF-8."""
-    return "".join(c if c.isprintable() else c.encode("unicode_escape", "surrogatepass").decode() for c in text)
+    """Escape all characters that could disturb a terminal or cannot be encoded as UTF-8."""
+    return "".join(
+        char if char.isprintable() else char.encode("unicode_escape", "surrogatepass").decode() for char in text
+    )
 
 
 def _short(text: str) -> str:

@@ -1,5 +1,8 @@
-"""Errors in the form that well-known providers give them, by their public documentation of 2026. Their client libraries
-choose an exception, and whether to try again, by these words. The messages are our own."""
+"""Error responses in the formats of well-known API providers, according to their public documentation of 2026.
+
+The providers' client libraries use the error types and codes to choose an exception, and to decide whether to retry.
+The message texts are raftchaos's own.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ _KINDS: Final[Mapping[Provider, Mapping[int, str]]] = {
     },
     "stripe": {400: "invalid_request_error", 402: "card_error", 500: "api_error"},
 }
-"""What each calls an error of a status; 400 and 500 also stand for the others of their class."""
+"""Each provider's error type by HTTP status. The entries for 400 and 500 are the defaults for 4xx and 5xx."""
 
 _CODES: Final = {
     ("openai", 401): "invalid_api_key",
@@ -60,11 +63,11 @@ _LIMITED: Final[Mapping[Provider, Mapping[str, str]]] = {
     "openai": {"x-ratelimit-limit-requests": "500", "x-ratelimit-remaining-requests": "0"},
     "stripe": {"Stripe-Rate-Limited-Reason": "global-rate"},
 }
-"""The headers of a 429."""
+"""The headers that each provider sends with status 429."""
 
 
 class Shape(NamedTuple):
-    """An error without its status."""
+    """The content type, body and headers of an error response."""
 
     content_type: str
     body: str
@@ -72,16 +75,16 @@ class Shape(NamedTuple):
 
 
 def error_of(provider: Provider, status: int) -> Shape:
-    """How a provider answers with this status, 400 to 599."""
-    kind = _KINDS[provider].get(status) or _KINDS[provider][status // 100 * 100]
+    """Return the response that a provider sends with a status from 400 to 599."""
+    error_type = _KINDS[provider].get(status) or _KINDS[provider][status // 100 * 100]
     if provider == "s3":
-        text = f"<Error><Code>{kind}</Code><Message>{_MESSAGE}</Message><RequestId>raftchaos</RequestId></Error>"
+        text = f"<Error><Code>{error_type}</Code><Message>{_MESSAGE}</Message><RequestId>raftchaos</RequestId></Error>"
         return Shape("application/xml", f'<?xml version="1.0" encoding="UTF-8"?>\n{text}', {})
-    error = {"type": kind, "message": _MESSAGE}
+    error = {"type": error_type, "message": _MESSAGE}
     code = _CODES.get((provider, status))
     bodies: dict[Provider, Any] = {
         "anthropic": {"type": "error", "error": error, "request_id": "req_raftchaos"},
-        "gemini": {"error": {"code": status, "message": _MESSAGE, "status": kind}},
+        "gemini": {"error": {"code": status, "message": _MESSAGE, "status": error_type}},
         "openai": {"error": {**error, "param": None, "code": code}},
         "stripe": {"error": {**error, "code": code} if code else error},
     }

@@ -1,8 +1,8 @@
-"""What a cluster is asked to do, once every name in a document is looked up and every default filled in.
+"""The resolved form of an experiment, in which every name is looked up and every default is filled in.
 
-A document is written for people; a `ResolvedOrchestration` is what the log carries and what the decisions read. It
-names no scenario any more, only faults with their complete parameters, so that a peer needs nothing else to run it.
-What is out of range cannot be read (see `raftchaos.records.record`).
+Users write documents, while the replicated log stores a `ResolvedOrchestration` and the cluster decides from it. It
+refers to no scenarios and contains the complete parameters of each fault, so a peer needs nothing else to run it.
+Values that are out of range are rejected when a record is decoded (see `raftchaos.records.record`).
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.weak_spots import Exploration, Faults
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
 
-SEED_MAX: Final = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
+SEED_MAX: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
 RECOVER_WITHIN: Final = 60.0
 HICCUP: Final = 5
-"""Seconds of failures that a service may have at a time, if nobody says otherwise."""
+"""The default length of a burst of failures that a probe tolerates."""
 
 _Duration = Annotated[float, Meta(gt=0, le=limits.STEP_DURATION)]
 _Delay = Annotated[float, Meta(ge=0, le=limits.DEADLINE)]
@@ -38,17 +38,17 @@ _Name = Annotated[str, Meta(max_length=limits.NAME)]
 
 
 class OnNoTargets(StrEnum):
-    """What becomes of a task that finds no node to run on: it fails, or it ends without doing anything."""
+    """The policy for a task that matches no node: it fails, or it ends without doing anything."""
 
     FAIL = "fail"
     SKIP = "skip"
 
 
 class TargetRule(Record, frozen=True, omit_defaults=True):
-    """Which nodes: those of `names`, or those whose labels hold all of `selector`; with neither, all active nodes.
+    """A selection of nodes: those in `names`, those with all labels of `selector`, or otherwise all active nodes.
 
-    `count` then takes that many of them, `percent` (1 to 100, rounded up, at least one) that part; at most one of the
-    two is given. In the mode peerToPeer `count` is instead how many nodes take each step (None: one).
+    At most one of `count` and `percent` narrows the selection. A percentage is rounded up, to at least one node. In the
+    mode peerToPeer, `count` is instead the number of nodes that run each step, and None means one.
     """
 
     names: tuple[str, ...] = ()
@@ -58,20 +58,20 @@ class TargetRule(Record, frozen=True, omit_defaults=True):
 
 
 class ResolvedRollout(Record, frozen=True, omit_defaults=True):
-    """Iterations on more and more of the targets."""
+    """A rollout: iterations of the steps on a growing subset of the targets."""
 
     stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.STAGES)]
-    """How many of them each has: `count` or `percent`."""
+    """The size of each stage, as a `count` or a `percent`."""
     hold_seconds: _Delay
-    """How long the service must be healthy after a stage."""
+    """The time for which the service must stay healthy after a stage."""
     group_by: str = ""
-    """The label by which they join; empty: in the order of `by_hash`."""
+    """The label whose values group the targets that join together. If it is empty, they join in hash order."""
 
 
 class PodRule(Record, frozen=True, omit_defaults=True):
-    """Which pods of Kubernetes: those of a namespace with all labels of `selector`, and those that `service` asks for.
+    """A selection of Kubernetes pods: those in a namespace that match `selector` and belong to `service`, if given.
 
-    `count` takes that many of them, `percent` that part, as for nodes; with neither one pod, or all of `names`.
+    `count` or `percent` narrows the selection, as for nodes. Without either, it is one pod, or all of `names`.
     """
 
     namespace: str
@@ -79,39 +79,39 @@ class PodRule(Record, frozen=True, omit_defaults=True):
     service: str = ""
     names: tuple[str, ...] = ()
     node_selector: Mapping[str, str] = field(default_factory=dict)
-    """Labels of their nodes in Kubernetes."""
+    """The labels that a pod's Kubernetes node must have."""
     count: Annotated[int, Meta(ge=1, le=limits.PODS)] | None = None
     percent: Annotated[int, Meta(ge=1, le=100)] | None = None
     container: str = ""
-    """Empty: the first of the pod."""
+    """The container to target, or "" for the pod's first one."""
     port: Annotated[int, Meta(ge=0, le=65_535)] = 0
-    """0: those that the service means, or the pod declares."""
+    """The port to target, or 0 for the ports that the service or the pod declares."""
 
 
 class Pod(Record, frozen=True):
-    """A pod of Kubernetes that was chosen by a rule."""
+    """A Kubernetes pod that a `PodRule` has selected."""
 
     namespace: str
     name: str
     uid: str
-    """Another pod of the same name has another one."""
+    """The identifier that distinguishes this pod from an earlier or later one with the same name."""
     container: str
-    """The one that processes are looked for in."""
+    """The container in which processes are looked up."""
     node: str
-    """The node of this cluster that can reach it."""
+    """The raftchaos node that can reach the pod."""
     ports: tuple[int, ...] = ()
-    """The TCP ports that faults of proxies are done to."""
+    """The TCP ports that proxy faults affect."""
     probes: tuple[PodProbe, ...] = ()
-    """The kubelet's probes at these ports."""
+    """The kubelet's probes of these ports."""
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
 
 
 class SafetyLimits(Record, frozen=True, omit_defaults=True):
-    """How many nodes and pods may be under faults at once; None is no limit.
+    """The blast radius: how many nodes and pods may have active faults at the same time. None means no limit.
 
-    `max_percent` is of the active nodes, rounded down, at least one.
+    `max_percent` refers to the active nodes, and is rounded down to at least one node.
     """
 
     max_nodes: Count | None = None
@@ -120,12 +120,12 @@ class SafetyLimits(Record, frozen=True, omit_defaults=True):
 
 
 class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
-    """One fault: a type of the registry and its complete parameters, with the names that documents use (camelCase)."""
+    """A fault type from the catalog with its complete parameters, under their camelCase document keys."""
 
     type: str
     parameters: Mapping[str, Any]
     one_shot: bool = False
-    """It cannot be reverted; recorded when it is resolved, so that the decisions need no catalogue."""
+    """Whether the fault cannot be reverted. It is recorded here so that the cluster can decide without the catalog."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.DOCUMENT_DEPTH):
@@ -133,44 +133,44 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def common(self) -> CommonParameters:
-        """The parameters that can be read without the fault catalogue."""
+        """The parameters that can be read without the fault catalog."""
         return CommonParameters.decode(self.parameters)
 
 
 class Stage(Record, frozen=True, omit_defaults=True):
-    """A step that is one stage of a search for the breaking point, or one set of a search for weak spots."""
+    """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
 
     of: str
-    """Name of the search."""
+    """The name of the search."""
     parameter: str
+    """The name of the fault parameter that the search varies."""
     value: Finite
-    """Of that parameter in this stage."""
+    """The parameter's value in this stage."""
     drawn: Faults = ()
-    """The set, in a search for weak spots."""
+    """In an exploration, the fault set that this step tries."""
 
 
 class Condition(Record, frozen=True, omit_defaults=True):
-    """When a step takes place. The leader decides `expression` when it plans the step `of`, which may be this one; its
-    runs say how it has decided, and the other steps with this condition follow them."""
+    """The condition under which a step runs.
+
+    Several resolved steps can share a condition. The leader evaluates it once, when it plans the step with the index
+    `of`. The runs of that step record the result, and the other steps follow it.
+    """
 
     of: Count
-    """Index of that step."""
+    """The index of the step at which the expression is evaluated."""
     expression: str
     holds: bool = True
-    """False: the step takes place if the condition does not hold."""
+    """The value that the expression must have for the step to run. It is False for an `else` step."""
     wait_seconds: _Delay = 0.0
-    """For how long it may still come to hold."""
+    """The time to wait for the expression to become true."""
 
     def __str__(self) -> str:
         return self.expression if self.holds else f"not ({self.expression})"
 
 
 class ResolvedStep(Record, frozen=True):
-    """One step. All of its faults start together, after `delay_before_seconds`, and last `duration_seconds`.
-
-    `disarm` names the safety nets that its orchestration does without; each node looks at them when it resolves its
-    targets.
-    """
+    """A step, whose faults start together after `delay_before_seconds` and last for `duration_seconds`."""
 
     name: str
     scenario: str
@@ -179,55 +179,58 @@ class ResolvedStep(Record, frozen=True):
     delay_before_seconds: _Delay = 0.0
     continue_on_failure: bool = False
     retries: _Retries = 1
-    """How many new attempts follow a failure, and a loss if another node can take over."""
+    """The number of retries after a failure, or after the loss of a node if another one can take over."""
     backoff_seconds: _Delay | None = None
-    """How long the first one after a failure waits; each further one waits twice as long. None: there is none after a
-    failure."""
+    """The delay before the first retry after a failure, which doubles each time. None means failures are not retried.
+    """
     disarm: tuple[str, ...] = ()
+    """The safety nets that the experiment has switched off. A node consults them when it resolves its targets."""
     stage: Stage | None = None
     pod_rules: tuple[PodRule, ...] = ()
-    """Which pods it is done to; none: it is done to nodes."""
+    """The rules that select the step's pods. They are empty if the step targets nodes."""
     pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.PODS)] = ()
-    """Those that the rules chose. The submitter of the orchestration has looked them up."""
+    """The pods that the rules selected. The submitter of the experiment has looked them up."""
     when: Condition | None = None
-    """None: always."""
+    """The step's condition, or None if it always runs."""
     retarget: bool = False
-    """If a process or a pod that it is done to ends, it continues at what takes its place."""
+    """Whether a fault moves on to the replacement when its process or pod ends."""
     mandate: Mandate | None = None
-    """That of its orchestration; only in what a node is given (`ResolvedOrchestration.for_nodes`)."""
+    """The experiment's `mandate`. It is set only in `ResolvedOrchestration.steps_for_nodes`."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The nodes of its pods, sorted; none if it is done to nodes."""
+        """The sorted nodes of the step's pods. Empty if the step targets nodes."""
         return tuple(sorted({pod.node for pod in self.pods}))
 
     @property
     def drawn(self) -> Faults:
-        """The set of a search for weak spots that it gives to all requests; empty if it is any other step."""
+        """The fault set that this step of an exploration applies to all requests. Empty for any other step."""
         return self.stage.drawn if self.stage else ()
 
     def is_elsewhere(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
-        """Whether a node with these proxies leaves a fault to others: of a drawn set each does what it can."""
+        """Return whether a node with these proxies skips a fault of a fault set, because it lacks the fault's proxy."""
         return bool(self.drawn) and all(name not in proxies for name in fault.common.proxies)
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
-        """Those of its pods that this node can reach."""
+        """Return the step's pods that a node can reach."""
         return tuple(pod for pod in self.pods if pod.node == node)
 
     @property
     def one_shot(self) -> bool:
-        """Whether nothing of it can be reverted; then it is never attempted again once it may have happened."""
+        """Whether none of the faults can be reverted. Such a step is never retried once it may have taken effect."""
         return all(fault.one_shot for fault in self.faults)
 
     @property
     def lasts(self) -> bool:
-        """Whether it continues for `duration_seconds`. One-shot faults that are not repeated end it earlier, once what
-        they ended serves again."""
+        """Whether the step lasts for all of `duration_seconds`.
+
+        A step that has only one-shot faults without repetition ends earlier, as soon as its targets are serving again.
+        """
         return any(not fault.one_shot or fault.common.every is not None for fault in self.faults)
 
 
 class Phase(StrEnum):
-    """When a probe has to hold: before the first fault, while the steps run, and once the faults are off."""
+    """A phase in which a probe must pass: before the first fault, while the steps run, or after the faults."""
 
     BEFORE = "before"
     CHAOS = "chaos"
@@ -235,18 +238,17 @@ class Phase(StrEnum):
 
 
 class Askers(StrEnum):
-    """Which nodes ask a probe: one active node, and another if that is lost; or every target of the task."""
+    """The nodes that run a probe or load: one active node, which is replaced if it is lost, or all targets."""
 
     ONE = "one"
     TARGETS = "targets"
 
 
 class ResolvedProbe(Record, frozen=True, omit_defaults=True):
-    """One question about the service, asked again and again. `parameters` and `expect` are those of its type, complete,
-    with the names that documents use (`raftchaos.model.probes`).
+    """A repeated check of the service.
 
-    `core.judging` says when a service breaks. `failure_threshold` bad answers in a row may end a step early. The
-    service is healthy after `success_threshold` good ones, but never after fewer than five.
+    `parameters` and `expect` are complete and use document keys. `raftchaos.model.probes` defines them for each type,
+    and `raftchaos.core.judging` decides when the steady state is breached.
     """
 
     name: _Name
@@ -255,12 +257,15 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     expect: Mapping[str, Any]
     during: tuple[Phase, ...] = (Phase.BEFORE, Phase.CHAOS, Phase.AFTER)
     asked_by: Askers | TargetRule = Askers.ONE
+    """The nodes that run the probe."""
     interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
     timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
     hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = HICCUP
-    """How long a burst of failures is tolerated."""
+    """The length of a burst of failures that is tolerated."""
     failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
+    """The number of consecutive failures that may end a step early."""
     success_threshold: Annotated[int, Meta(ge=1, le=100)] = 1
+    """The number of consecutive successes after which the service is healthy. At least five are always required."""
 
     def __post_init__(self) -> None:
         if not (is_plain(self.parameters, limits.DOCUMENT_DEPTH) and is_plain(self.expect, limits.DOCUMENT_DEPTH)):
@@ -268,31 +273,32 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
 
 
 class HookAt(StrEnum):
-    """When a hook is called: before the first fault, or after the last one."""
+    """The time at which a hook is called: before the first fault, or after the last one."""
 
     START = "start"
     END = "end"
 
 
 class ResolvedHook(Record, frozen=True):
-    """What is done for a task at its start or its end."""
+    """An action that is performed at the start or the end of a task."""
 
     at: tuple[HookAt, ...]
     asks: ResolvedProbe
-    """The request or command, and what tells that it worked."""
+    """The request or command and its expected result, expressed as a probe."""
 
 
 class ResolvedLoad(Record, frozen=True, omit_defaults=True):
-    """Requests that a service gets from the acceptance of the task until its end."""
+    """Requests that are sent to a service from the time the task is accepted until it ends."""
 
     name: str
     sends: LoadParameters
-    """The rate is that of all nodes together."""
+    """The requests and their rate, which is the total over all sending nodes."""
     sent_by: Askers | TargetRule = Askers.ONE
+    """The nodes that send the requests."""
 
 
 class Claim(StrEnum):
-    """What an assertion says, in the word of the document."""
+    """The kind of an assertion. The values are the field names in documents."""
 
     HOLDS = "holdsForShare"
     DETECTS = "detectsWithinSeconds"
@@ -301,20 +307,21 @@ class Claim(StrEnum):
     BREAKER = "breakerOpensWithinSeconds"
     ANOMALIES = "unexpectedAnomaliesAtMost"
     LEDGER = "ledger"
-    """No assertion of a document says it: each load with a ledger does."""
+    """The write audit of a load passes. This assertion is implied by `ledger`, and cannot be written explicitly."""
 
 
 class ResolvedAssertion(Record, frozen=True):
-    """Something that must be true of the whole task; `raftchaos.model.assertions` says what each claim means."""
+    """A condition on the whole task. `raftchaos.model.assertions` describes each kind."""
 
     claim: Claim
     bound: Annotated[float, Meta(ge=0, le=limits.DEADLINE)]
+    """The threshold, whose unit depends on the kind."""
     of: Annotated[str, Meta(max_length=limits.PROXY_NAME)] = ""
-    """The probe, proxy or load that it is about; empty for anomalies."""
+    """The name of the probe, proxy or load that the assertion is about. Empty for anomalies."""
 
     @property
     def name(self) -> str:
-        """In the words of the document."""
+        """A description of the assertion in the document's own terms."""
         if self.claim is Claim.LEDGER:
             return f"{self.of}: {self.claim}"
         return f"{self.of}: {self.claim} {self.bound:g}" if self.of else f"{self.claim} {self.bound:g}"
@@ -324,7 +331,7 @@ _Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=limit
 
 
 class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
-    """A whole experiment, ready to be submitted: nothing in it refers to anything outside of it."""
+    """A complete, self-contained experiment that is ready to be submitted."""
 
     name: _Name
     mode: CoordinationMode
@@ -336,29 +343,33 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     description: str = ""
     on_no_targets: OnNoTargets = OnNoTargets.FAIL
     steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.PROBES + 1)] = ()
-    """What must be true of the service: the probes of the document, and that of `abortOnHealthBelow`."""
+    """The document's probes, followed by the one that `abortOnHealthBelow` implies."""
     recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.STEP_DURATION)] = RECOVER_WITHIN
-    """How long after the last fault the service may need until the steady state holds again."""
+    """The time after the last fault within which the steady state must hold again."""
     assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.PROBES + limits.LOADS)] = ()
 
     load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=limits.LOADS)] = ()
     iterations: Annotated[int, Meta(ge=1, le=limits.ITERATIONS)] = 1
-    """How often the steps are run through."""
+    """The number of times that the sequence of steps runs."""
     steps_in_parallel: bool = False
     hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=limits.HOOKS)] = ()
     reported: bool = True
-    """Nodes keep what they have seen for its report."""
+    """Whether the nodes keep their observations for the task's report."""
     require_approval: bool = False
-    """It begins only once another person than its submitter has approved it."""
+    """Whether someone other than the submitter must approve the task before it starts."""
     environment: _Name = ""
-    """What it is meant for; nodes of another one refuse it."""
+    """The environment that the experiment is meant for. Nodes of a different environment reject it."""
     rollout: ResolvedRollout | None = None
     variables: Mapping[str, Any] = field(default_factory=dict)
-    """Those that the conditions of its steps name."""
+    """The variables that the conditions of the steps refer to."""
     mandate: Mandate | None = None
+    """The Kubernetes user on whose behalf the experiment was submitted, if any."""
     explore: Exploration | None = None
-    """It is a search for weak spots. Its only step has the fault `explore`, which tells the proxies the same; or, if
-    it goes one by one, each set has a step."""
+    """The search for weak spots, if the experiment is one.
+
+    Its only step then has the fault `explore`, which passes the same data to the proxies. A sequential exploration has
+    one step per fault set instead.
+    """
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.DOCUMENT_DEPTH):
@@ -366,37 +377,38 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def for_nodes(self) -> tuple[ResolvedStep, ...]:
-        """Its steps with all that a node needs, which sees nothing else of it."""
+        """The steps with the `mandate` copied into each, because a node sees nothing of the experiment but its step."""
         return tuple(replace(step, mandate=self.mandate) for step in self.steps) if self.mandate else self.steps
 
     @property
     def one_by_one(self) -> bool:
-        """Whether it is a search for weak spots in which all requests get one set after another."""
+        """Whether this is an exploration that applies one fault set after another to all requests."""
         return self.explore is not None and self.explore.one_by_one
 
     @property
     def in_pods(self) -> bool:
-        """Whether it is done to pods, not to nodes."""
+        """Whether the experiment targets pods rather than nodes."""
         return any(step.pod_rules for step in self.steps)
 
     @property
     def disarmed(self) -> list[str]:
-        """The safety nets that it does without, sorted."""
+        """The sorted names of the safety nets that are switched off."""
         return sorted({name for step in self.steps for name in step.disarm})
 
     @cached_property
     def packed(self) -> bytes:
-        """Its bytes, made once: who needs their number or their hash takes them from here."""
+        """The serialized experiment, cached for callers that need its size or hash."""
         return pack(self)
 
     @cached_property
     def digest(self) -> str:
-        """SHA-256 of its bytes in hexadecimal: the same for equal orchestrations, whichever pods were there when they
-        were submitted."""
-        asked = replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.in_pods else self
-        return hashlib.sha256(asked.packed).hexdigest()
+        """The hexadecimal SHA-256 of the experiment. It ignores which pods existed when it was submitted."""
+        without_pods = (
+            replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.in_pods else self
+        )
+        return hashlib.sha256(without_pods.packed).hexdigest()
 
 
 def seed_of_name(name: str) -> int:
-    """The seed of an orchestration that gives none: a hash of its name, the same on every machine."""
+    """Return the default seed of an experiment: a hash of its name that is the same on every machine."""
     return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "big") & SEED_MAX

@@ -1,4 +1,4 @@
-"""What a caller may do. Each role may do what those before it may."""
+"""The roles of API callers. Each role includes the permissions of those listed before it."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from enum import StrEnum
 
 
 class Role(StrEnum):
-    """Of a caller, or the least that a route asks for."""
+    """The role of a caller, or the minimum role that a route requires."""
 
     OPEN = "open"
-    """Everybody, also who has not said who he is."""
+    """Any caller, including an unauthenticated one."""
     VIEWER = "viewer"
-    """Looks."""
+    """A caller who may only read."""
     OPERATOR = "operator"
-    """Runs experiments and stops them."""
+    """A caller who may also run and stop experiments."""
     ADMIN = "admin"
-    """Changes the cluster and who may do what."""
+    """A caller who may also change the cluster and its permissions."""
 
-    def allows(self, wanted: Role) -> bool:
-        """Whether somebody with this role may do what asks for `wanted`."""
-        return _RANKS[self] >= _RANKS[wanted]
+    def allows(self, required: Role) -> bool:
+        """Return whether this role includes the required one."""
+        return _RANKS[self] >= _RANKS[required]
 
 
 _RANKS = {role: rank for rank, role in enumerate(Role)}
 
 GIVEN = tuple(role for role in Role if role is not Role.OPEN)
-"""Roles that a caller may have."""
+"""The roles that can be assigned to a caller."""

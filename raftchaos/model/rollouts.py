@@ -1,4 +1,4 @@
-"""rollout: an experiment that is done to more and more nodes."""
+"""The `rollout` of an experiment, which repeats its steps on a growing number of nodes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _Size = Annotated[
 
 
 class Rollout(Part):
-    """All steps are run through on a few targets, then on more of them, as long as the steady state holds."""
+    """A staged rollout: the steps run on a few targets first, and then on more as long as the steady state holds."""
 
     stages: Annotated[
         list[_Size],
@@ -41,14 +41,15 @@ class Rollout(Part):
     ] = None
 
     def validate(self) -> Violation | None:
-        for kind in (int, str):
-            sizes = [int(str(size).rstrip("%")) for size in self.stages if isinstance(size, kind)]
-            if any(one >= next_ for one, next_ in pairwise(sizes)):
+        # Counts and percentages cannot be compared with each other, so each kind must grow on its own.
+        for size_type in (int, str):
+            sizes = [int(str(size).rstrip("%")) for size in self.stages if isinstance(size, size_type)]
+            if any(earlier >= later for earlier, later in pairwise(sizes)):
                 return InvalidValue("stages that grow")
         return super().validate()
 
     def resolved(self) -> ResolvedRollout:
-        """As the decisions read it."""
+        """Return the rollout in the form that the replicated log stores."""
         stages = (
             TargetRule(count=size) if isinstance(size, int) else TargetRule(percent=int(size.rstrip("%")))
             for size in self.stages

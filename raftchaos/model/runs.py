@@ -1,4 +1,7 @@
-"""A run: one step on one node. Its life cycle is in `core.applying.transitions`."""
+"""The replicated state of a run, which is one step of a task on one node.
+
+`raftchaos.core.applying.transitions` defines the life cycle of a run.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +12,13 @@ from raftchaos.errors import UsageError
 from raftchaos.records.record import Count, Finite, Integer, Record
 
 ANY_NODE = "*"
-"""The node of an offered run (peerToPeer): the first node that is granted it is its taker."""
+"""The placeholder node of a run that is offered to all targets (peerToPeer), until it is granted to one of them."""
 ON_PROXY = "proxy:"
-"""How the name of a target begins that is a proxy; the name of the proxy follows."""
+"""The prefix of a target that is a proxy, as in `proxy:payments`."""
 
 
 class RunId(NamedTuple):
-    """Names a run for ever. `iteration` and `attempt` count from 1, `step` is the index in the list of steps."""
+    """The permanent identifier of a run. `iteration` and `attempt` start at 1, and `step` is a list index."""
 
     task: str
     iteration: Count
@@ -28,7 +31,7 @@ class RunId(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> RunId:
-        """The reverse of `str()`. Raises `UsageError` for anything else."""
+        """Parse the result of `str(run_id)`, and raise `UsageError` for any other text."""
         parts = text.split("/")
         try:
             task, iteration, step, node, attempt = parts
@@ -38,7 +41,7 @@ class RunId(NamedTuple):
 
 
 class RunStatus(StrEnum):
-    """Where a run is. The words are those of the API and of the metrics."""
+    """The status of a run. The values appear in the API and in metrics."""
 
     PLANNED = "planned"
     GRANTED = "granted"
@@ -53,16 +56,16 @@ class RunStatus(StrEnum):
 
 
 class Survival(StrEnum):
-    """What came of the service while a step was active."""
+    """The outcome for the service while a step was active."""
 
     SURVIVED = "survived"
     BROKE = "broke"
     UNCLEAR = "unclear"
-    """Nobody can tell."""
+    """The outcome could not be determined."""
 
 
 LIVE = frozenset({RunStatus.GRANTED, RunStatus.ACTIVE, RunStatus.REVERTING})
-"""May be under its fault: counts for limits, targets and sequential."""
+"""The statuses in which a run's faults may be active. Such runs count toward limits, and occupy their targets."""
 
 ENDED = frozenset(
     {
@@ -76,51 +79,53 @@ ENDED = frozenset(
 )
 
 Effect = dict[str, Integer]
-"""What one fault of a run did, counted where it happened. The names are open, because each fault and each plug-in has
-its own; those that other code reads are the constants below."""
+"""The counters of one fault of a run, collected where the fault acted.
+
+Each fault and plug-in chooses its own counter names. The constants below are those that other code reads.
+"""
 TOUCHED: Final = "touched"
-"""The count that tells whether a fault did anything."""
+"""The counter that shows whether a fault had any effect."""
 AWAY: Final = "away_ms"
-"""The count of a one-shot fault that says how long its targets were away: of several, the longest time."""
+"""The time for which a one-shot fault made its target unavailable. With several targets, it is the maximum."""
 
 NOT_READY: Final = "not_ready_ms"
-"""A count of the first fault of a run on pods: for how long they were not ready meanwhile, added up."""
+"""The total time for which a run's pods were not ready. It is recorded with the run's first fault."""
 RESTARTS: Final = "restarts"
-"""Another one: how often their containers started again."""
+"""The number of container restarts in a run's pods. It is recorded with the run's first fault."""
 
 
 class Run(Record, frozen=True, array_like=True):
-    """A run as the replicated state knows it. Times are wall-clock milliseconds that a leader stamped."""
+    """A run in the replicated state. All times are wall-clock milliseconds, as stamped by a leader."""
 
     id: RunId
     status: RunStatus
     node: str
-    """The node that runs it; ANY_NODE while it is offered."""
+    """The node that executes the run, or `ANY_NODE` while the run is on offer."""
     incarnation: Count = 0
-    """The start of the peer that it was granted to; 0 before."""
+    """The incarnation of the peer to which the run was granted, or 0 before the grant."""
     targets: tuple[str, ...] = ()
-    """What it is done to, as the node resolved it, e.g. `proxy:payments`."""
+    """The targets as the node resolved them, such as `proxy:payments`."""
     planned_ms: Count = 0
     asked_ms: Count = 0
-    """When a node last asked for it and was refused for a limit; 0 if never."""
+    """The last time that a node's request to start the run was deferred because of a limit, or 0 if it never was."""
     granted_ms: Count = 0
     active_ms: Count = 0
     ended_ms: Count = 0
     duration_seconds: Finite = 0.0
-    """How long it is to be active: the step's duration, or what a pause left of it."""
+    """The time for which the run is to be active: the step's duration, or the remainder after a pause."""
     reason: str = ""
-    """Why it waits, was interrupted, failed or was skipped."""
+    """The reason why the run is waiting, was interrupted, failed or was skipped."""
     effects: tuple[Effect, ...] = ()
-    """One per fault of its step, in that order; empty until it ended."""
+    """The counters of each of the step's faults, in order. Empty until the run has ended."""
     survival: Survival | None = None
-    """What came of the service under its step, on all nodes together; None until that is judged."""
+    """The outcome of the step for the service, over all nodes. None until it has been evaluated."""
 
     @property
     def live(self) -> bool:
-        """Whether its fault may be active, or may become so."""
+        """Whether the run's faults may be active, or may become active."""
         return self.status in LIVE
 
     @property
     def ended(self) -> bool:
-        """Whether nothing but its effect can change any more."""
+        """Whether the run is over. Only its effects can still change."""
         return self.status in ENDED

@@ -1,4 +1,4 @@
-"""safety: how far an orchestration may go."""
+"""The `safety` section of an experiment: limits on its blast radius and duration, and safety nets."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from raftchaos.model.probes import health
 from raftchaos.model.resolved import Askers, Phase, ResolvedProbe, SafetyLimits
 from raftchaos.model.values import NodeCount, SomePercent, WholePercent
 
-_HEALTH_READINGS: Final = 3  # this many bad ones in a row abort: an oddity shorter than a span touches two
+_HEALTH_READINGS: Final = 3  # Even a very brief anomaly can affect two consecutive samples.
 SELF_HARM: Final = "selfHarm"
-"""The net that refuses faults which would cut a peer off from its own cluster or from loopback, or name nothing, or
-fill the disk of the machine or of the peer itself."""
+"""The safety net that rejects faults which could harm the peer itself.
+
+These are faults that would cut the peer off from its cluster or from loopback, that name no host or port, or that would
+fill the disk of the machine or the peer.
+"""
 
 CUSTOMERS_PERCENT: Final = 5.0
 FAILED_REQUESTS: Final = 2_000
@@ -24,7 +27,7 @@ DISARM: Final = f"say `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SE
 
 
 class Safety(Part):
-    """Limits that hold whatever the steps say."""
+    """Safety limits, which apply regardless of what the steps say."""
 
     max_nodes: Annotated[NodeCount | None, "How many nodes may have faults at the same time."] = None
     max_percent: Annotated[
@@ -72,11 +75,11 @@ class Safety(Part):
     ] = []
 
     def bounds(self) -> SafetyLimits:
-        """As the decisions read it."""
+        """Return the limits on the blast radius in their resolved form."""
         return SafetyLimits(self.max_nodes, self.max_percent, self.max_pods)
 
     def probes(self) -> tuple[ResolvedProbe, ...]:
-        """What it asks of the service, as the steady state does."""
+        """Return the health probe for which `abortOnHealthBelow` is a shorthand, if that field is set."""
         if self.abort_on_health_below is None:
             return ()
         probe = ResolvedProbe(

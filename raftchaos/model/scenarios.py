@@ -1,4 +1,4 @@
-"""Scenarios that come with raftchaos. A ChaosScenario of the same name in a file takes the place of one of them."""
+"""The built-in scenarios. A ChaosScenario with the same name in a user's file takes precedence."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ def _scenario(*faults: tuple[str, dict[str, Any]]) -> tuple[ResolvedFault, ...]:
     return tuple(ResolvedFault(type_, parameters) for type_, parameters in faults)
 
 
-def _network(down: float, up: float, *parts: tuple[str, dict[str, Any]]) -> tuple[ResolvedFault, ...]:
-    """A slow network: kilobytes (1000 bytes) a second down and up, shared by all connections as a link is, and more."""
-    rates = {"downstream": down, "upstream": up}
-    links: list[tuple[str, dict[str, Any]]] = [
+def _network(
+    downstream_rate: float, upstream_rate: float, *other_faults: tuple[str, dict[str, Any]]
+) -> tuple[ResolvedFault, ...]:
+    """Return bandwidth limits in kB/s (1000 bytes), followed by other faults. All connections share the limits."""
+    rates = {"downstream": downstream_rate, "upstream": upstream_rate}
+    bandwidth_faults: list[tuple[str, dict[str, Any]]] = [
         ("bandwidth", {"kilobytesPerSecond": rate, "sharedBy": "proxy", "direction": direction})
         for direction, rate in rates.items()
     ]
-    return _scenario(*links, *parts)
+    return _scenario(*bandwidth_faults, *other_faults)
 
 
 BUILT_IN: Final[dict[str, tuple[ResolvedFault, ...]]] = {
@@ -38,7 +40,7 @@ BUILT_IN: Final[dict[str, tuple[ResolvedFault, ...]]] = {
     "dialup": _network(6.0, 4.0, ("latency", {"latencyMs": 60.0, "jitterMs": 10.0, "direction": "both"})),
     "satellite": _network(1_875.0, 375.0, ("latency", {"latencyMs": 300.0, "jitterMs": 20.0, "direction": "both"})),
 }
-"""Built-in scenarios by name: their faults with the parameters that differ from the faults' own defaults."""
+"""The faults of each built-in scenario, with only those parameters that differ from the defaults."""
 
 SUMMARIES: Final[dict[str, str]] = {
     "slow-network": "300 ms more in both directions, give or take 100 ms",
@@ -50,4 +52,4 @@ SUMMARIES: Final[dict[str, str]] = {
     "dialup": "a modem: 48 kbit/s down, 32 up, 120 ms more a round trip",
     "satellite": "a geostationary satellite: 15 Mbit/s down, 3 up, 600 ms more a round trip",
 }
-"""What each built-in scenario is like."""
+"""A one-line description of each built-in scenario."""

@@ -1,4 +1,4 @@
-"""schedule: when an experiment runs again, as documents say it."""
+"""The `schedule` of an experiment, which makes the cluster run it at certain times."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from raftchaos.model.schedules import When
 from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 
 _NOW: Final = 1_800_000_000_000
-"""Any moment: whether a cron line can be read does not depend on it."""
+"""The time from which a schedule is evaluated during validation. Its validity does not depend on this value."""
 _LONGEST: Final = 366 * 86_400.0
 
 
 def _zone(name: str) -> tzinfo:
-    from zoneinfo import ZoneInfo  # late: most documents have no schedule
+    from zoneinfo import ZoneInfo  # Imported lazily, because most documents have no schedule.
 
     return ZoneInfo(name)
 
@@ -40,7 +40,7 @@ def _is_moment(text: str) -> bool:
 
 
 class Schedule(Part):
-    """When the experiment runs: one of `cron`, `at` and `meanSecondsBetween`."""
+    """The times at which the experiment runs. Exactly one of `cron`, `at` and `meanSecondsBetween` is required."""
 
     cron: Annotated[
         Annotated[str, Meta(max_length=100)] | None,
@@ -80,8 +80,8 @@ class Schedule(Part):
     def validate(self) -> Violation | None:
         from raftchaos.model.timetable import following
 
-        said = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
-        if len(said) != 1:
+        triggers = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
+        if len(triggers) != 1:
             return FieldConflict("one of cron, at and meanSecondsBetween")
         if self.window is not None and self.mean_seconds_between is None:
             return FieldConflict("window with meanSecondsBetween")
@@ -94,14 +94,14 @@ class Schedule(Part):
         return super().validate()
 
     def when(self) -> When:
-        """As the cluster keeps it."""
-        at_ms = 0  # there is none
+        """Return the timing in the form that the cluster stores."""
+        at_ms = 0  # Zero means that `at` is not set.
         if self.at is not None:
             moment = datetime.fromisoformat(self.at)
             moment = moment if moment.tzinfo else moment.replace(tzinfo=_zone(self.time_zone))
             at_ms = max(1, int(moment.timestamp() * 1000))
-        mean = self.mean_seconds_between or 0.0
-        return When(self.cron or "", at_ms, mean, self.window or "", self.time_zone)
+        mean_seconds = self.mean_seconds_between or 0.0
+        return When(self.cron or "", at_ms, mean_seconds, self.window or "", self.time_zone)
 
 
 def _cron_alone(value: Any) -> Any:
@@ -113,4 +113,4 @@ ScheduleField = Annotated[
     Written(_cron_alone),
     Schema({"anyOf": [{"type": "string"}, {"type": "object"}]}),
 ]
-"""A cron line alone says the same as `{cron: LINE}`."""
+"""The type of `spec.schedule`, in which a plain string is short for `{cron: LINE}`."""

@@ -1,4 +1,4 @@
-"""Schedules: experiments that the cluster starts again and again by itself."""
+"""The replicated state of schedules, which start experiments automatically, and of freezes, which block them."""
 
 from __future__ import annotations
 
@@ -18,62 +18,62 @@ Moment = Annotated[int, Meta(ge=0, le=253_402_300_799_000)]
 
 
 class When(Record, frozen=True, omit_defaults=True):
-    """When a schedule is due: by a cron line, once, or at random moments with a mean time between them."""
+    """The times at which a schedule is due: by a cron line, once, or at random with a given mean interval."""
 
     cron: str = ""
     at_ms: Moment = 0
     mean_seconds: Finite = 0.0
     window: str = ""
-    """In which hours random moments lie, as `Mon-Fri 10:00-16:00`; empty: in any."""
+    """The hours to which random times are confined, such as `Mon-Fri 10:00-16:00`, or "" for no restriction."""
     time_zone: str = "UTC"
 
 
 class Firing(Record, frozen=True, omit_defaults=True):
-    """One time at which a schedule was due."""
+    """The record of one time at which a schedule was due."""
 
     at_ms: Moment
     task: str = ""
-    """What it started; empty if nothing."""
+    """The ID of the task that was started, or "" if none was."""
     reason: str = ""
-    """Why it started nothing."""
+    """The reason why no task was started."""
 
 
 class Schedule(Record, frozen=True):
-    """A schedule of the cluster."""
+    """An experiment that the cluster starts at scheduled times."""
 
     name: str
-    """That of its orchestration."""
+    """The name of the experiment."""
     orchestration: ResolvedOrchestration
     when: When
     policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
     starting_deadline_seconds: Finite = limits.STARTING_DEADLINE
-    """If it could not start in time, for want of a majority or a leader, it does so at most this much later."""
+    """The maximum delay of a task that could not start on time because the cluster had no quorum or leader."""
     history_limit: Annotated[int, Meta(ge=1, le=limits.FIRINGS)] = 10
     suspended: bool = False
     next_ms: Moment = 0
-    """When it is due next; 0: never again."""
+    """The next due time, or 0 if there is none."""
     planned_ms: Moment = 0
-    """When that was found, by the clock of the log."""
+    """The time at which `next_ms` was computed, by the clock of the replicated log."""
     firings: Annotated[tuple[Firing, ...], Meta(max_length=limits.FIRINGS)] = ()
-    """The last ones, oldest first."""
+    """The most recent firings, oldest first."""
     saved_by: str = ""
-    """Name of the caller who saved or resumed it last: the submitter of its tasks."""
+    """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""
     by_token: bool = False
-    """Whether they did that with an API token. Once it is no longer good nothing starts."""
+    """Whether that caller used an API token. No task starts once the token is invalid."""
     token: str = ""
-    """The id of that token."""
+    """The ID of that token."""
 
     @property
     def digest(self) -> str:
-        """SHA-256 of what its document says, in hexadecimal; not of who saved it, nor whether it rests."""
-        said = replace(
+        """The hexadecimal SHA-256 of the schedule's definition, ignoring its history, its owner and its suspension."""
+        definition = replace(
             self, suspended=False, next_ms=0, planned_ms=0, firings=(), saved_by="", by_token=False, token=""
         )
-        return hashlib.sha256(pack(said)).hexdigest()
+        return hashlib.sha256(pack(definition)).hexdigest()
 
 
 class Freeze(Record, frozen=True):
-    """A time in which no task is accepted."""
+    """A period in which the cluster accepts no tasks."""
 
     id: str
     from_ms: Count

@@ -1,4 +1,7 @@
-"""JSON schemas of the parts of documents. They have no references, and no null: a field without a value is absent."""
+"""Generation of JSON schemas from `SpecModel` classes.
+
+The schemas contain no `$ref` and never allow null: a field without a value is omitted.
+"""
 
 from __future__ import annotations
 
@@ -19,38 +22,38 @@ _BOUNDS: Final = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMax
 _SIZES: Final = {"string": "Length", "array": "Items", "object": "Properties"}
 
 
-def schema_of(kind: Any) -> Json:
-    """The schema of a part, or of any other type of a field."""
-    form = get_origin(kind)
-    inner = get_args(kind)
-    if form is Annotated:
-        return _marked(inner[0], inner[1:])
-    if form in (Union, UnionType):
-        forms = [schema_of(one) for one in inner if one is not type(None)]
-        return forms[0] if len(forms) == 1 else {"anyOf": forms}
-    if form is Literal:
-        return {"type": "string", "enum": [*inner]}
-    if form is list:
-        return {"type": "array", "items": schema_of(inner[0])}
-    if form is dict:
-        return {"type": "object", "additionalProperties": schema_of(inner[1]) or True}
-    if isinstance(kind, type) and issubclass(kind, Enum):
-        return {"type": "string", "enum": [str(one) for one in kind]}
-    if isinstance(kind, type) and issubclass(kind, Part):
-        return _part(kind)
-    return {"type": _SIMPLE[kind]} if kind in _SIMPLE else {}
+def schema_of(hint: Any) -> Json:
+    """Return the JSON schema of a model, or of any other type that a field can have."""
+    origin = get_origin(hint)
+    arguments = get_args(hint)
+    if origin is Annotated:
+        return _marked(arguments[0], arguments[1:])
+    if origin in (Union, UnionType):
+        alternatives = [schema_of(member) for member in arguments if member is not type(None)]
+        return alternatives[0] if len(alternatives) == 1 else {"anyOf": alternatives}
+    if origin is Literal:
+        return {"type": "string", "enum": [*arguments]}
+    if origin is list:
+        return {"type": "array", "items": schema_of(arguments[0])}
+    if origin is dict:
+        return {"type": "object", "additionalProperties": schema_of(arguments[1]) or True}
+    if isinstance(hint, type) and issubclass(hint, Enum):
+        return {"type": "string", "enum": [str(member) for member in hint]}
+    if isinstance(hint, type) and issubclass(hint, Part):
+        return _part(hint)
+    return {"type": _SIMPLE[hint]} if hint in _SIMPLE else {}
 
 
-def _part(kind: type[Part]) -> Json:
+def _part(model: type[Part]) -> Json:
     properties = {}
-    for field in fields_of(kind):
+    for field in fields_of(model):
         properties[field.word] = schema_of(field.type)
         if field.default not in (None, [], {}) and not isinstance(field.default, Part):
             properties[field.word]["default"] = field.default
-    required = [field.word for field in fields_of(kind) if field.required]
+    required = [field.word for field in fields_of(model) if field.required]
     return {
-        "title": kind.__name__,
-        "description": cleandoc(kind.__doc__ or ""),
+        "title": model.__name__,
+        "description": cleandoc(model.__doc__ or ""),
         "type": "object",
         "properties": properties,
         **({"required": required} if required else {}),
@@ -58,23 +61,23 @@ def _part(kind: type[Part]) -> Json:
     }
 
 
-def _marked(kind: Any, marks: Iterable[Any]) -> Json:
-    said = next((dict(mark.said) for mark in marks if isinstance(mark, Schema)), None) or schema_of(kind)
-    for mark in marks:
-        if isinstance(mark, str):
-            said["description"] = mark
-        elif isinstance(mark, Meta):
-            said |= _range(mark, said.get("type", ""))
-        elif mark is ONCE:
-            said["uniqueItems"] = True
-        elif mark is ONE_OR_MORE:
-            said = {"anyOf": [said["items"], said]}
-    return said
+def _marked(hint: Any, markers: Iterable[Any]) -> Json:
+    schema = next((dict(marker.said) for marker in markers if isinstance(marker, Schema)), None) or schema_of(hint)
+    for marker in markers:
+        if isinstance(marker, str):
+            schema["description"] = marker
+        elif isinstance(marker, Meta):
+            schema |= _range(marker, schema.get("type", ""))
+        elif marker is ONCE:
+            schema["uniqueItems"] = True
+        elif marker is ONE_OR_MORE:
+            schema = {"anyOf": [schema["items"], schema]}
+    return schema
 
 
-def _range(meta: Meta, kind: str) -> Json:
-    found = {word: bound for name, word in _BOUNDS.items() if (bound := getattr(meta, name)) is not None}
+def _range(meta: Meta, json_type: str) -> Json:
+    keywords = {keyword: bound for name, keyword in _BOUNDS.items() if (bound := getattr(meta, name)) is not None}
     for name in ("min", "max"):
         if (size := getattr(meta, f"{name}_length")) is not None:
-            found[name + _SIZES[kind]] = size
-    return found if meta.pattern is None else {**found, "pattern": meta.pattern}
+            keywords[name + _SIZES[json_type]] = size
+    return keywords if meta.pattern is None else {**keywords, "pattern": meta.pattern}

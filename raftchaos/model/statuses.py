@@ -1,4 +1,7 @@
-"""The modes, statuses and verdicts of tasks, in the words of the API. Clients know these, and need no library."""
+"""The modes, statuses and verdicts of tasks, with the values that the API uses.
+
+This module imports only the standard library, so that clients can use it.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from enum import StrEnum
 
 
 class CoordinationMode(StrEnum):
-    """How the targets of an orchestration share its steps."""
+    """The way in which the steps of an experiment are distributed among its targets."""
 
     PARALLEL = "parallel"
     SEQUENTIAL = "sequential"
@@ -15,18 +18,18 @@ class CoordinationMode(StrEnum):
 
 
 class ConcurrencyPolicy(StrEnum):
-    """What happens if a schedule is due while a task of it is unfinished."""
+    """The policy for a schedule that is due while its previous task is unfinished."""
 
     FORBID = "Forbid"
-    """Nothing: the next time counts."""
+    """This firing is skipped."""
     ALLOW = "Allow"
-    """One more task starts."""
+    """Another task starts alongside the old one."""
     REPLACE = "Replace"
-    """The old one is cancelled, and the new one starts once its faults are reverted."""
+    """The old task is cancelled, and the new one starts once the old faults are reverted."""
 
 
 class TaskStatus(StrEnum):
-    """Where a task is. The words are those of the API and of the metrics."""
+    """The status of a task. The values appear in the API and in metrics."""
 
     AWAITING_APPROVAL = "awaitingApproval"
     PENDING = "pending"
@@ -34,7 +37,7 @@ class TaskStatus(StrEnum):
     PAUSED = "paused"
     REVERTING = "reverting"
     RECOVERING = "recovering"
-    """Its faults are reverted; it waits for the service to recover."""
+    """All faults are reverted, and the task is waiting for the service to recover."""
     COMPLETED = "completed"
     FAILED = "failed"
     ABORTED = "aborted"
@@ -56,25 +59,26 @@ FINAL = frozenset(
 
 
 class Verdict(StrEnum):
-    """What a finished task says about the service."""
+    """The conclusion of a finished task about the service."""
 
     PASSED = "passed"
     """The service survived every fault, and recovered."""
     FAILED = "failed"
-    """It did not."""
+    """The service did not survive a fault, or did not recover."""
     INCONCLUSIVE = "inconclusive"
-    """Nobody can tell: a fault touched nothing, a step did not take place, or nobody saw the service."""
+    """The evidence is insufficient: a fault had no effect, a step did not run, or the service was not observed."""
     OBSERVED = "observed"
-    """Each fault touched something, and nobody asked whether the service is healthy."""
+    """Every fault had an effect, but the experiment did not check the health of the service."""
 
 
 EXIT_CODES = {Verdict.PASSED: 0, Verdict.OBSERVED: 0, Verdict.FAILED: 1, Verdict.INCONCLUSIVE: 4}
 
 
 def exit_code(status: TaskStatus, verdict: Verdict | None) -> int:
-    """The exit code of a command that waited for a task.
+    """Return the exit code of a command that has waited for a task.
 
-    0 passed or observed, 1 failed, 4 no verdict (inconclusive, cancelled, halted), 6 something was not reverted.
+    The code is 0 for passed or observed, 1 for failed, 4 for no verdict (inconclusive, cancelled or halted), and 6 if a
+    fault could not be reverted.
     """
     if status is TaskStatus.REVERT_FAILED:
         return 6
@@ -84,7 +88,7 @@ def exit_code(status: TaskStatus, verdict: Verdict | None) -> int:
 
 
 class InterruptReason(StrEnum):
-    """Why a run was ended before its time."""
+    """The reason why a run was ended early."""
 
     LEASE = "leaseEnded"
     HALT = "halted"
@@ -101,12 +105,13 @@ class InterruptReason(StrEnum):
 
 
 NODE_DRAINED = "nodeDrained"
+"""The reason of a run that did not take place because its node was drained."""
 NODE_REMOVED = "nodeRemoved"
-"""Why a run did not take place."""
+"""The reason of a run that did not take place because its node was removed."""
 NOT_REQUESTED = "no peer requested it in time"
 """The reason of a run that was skipped because its node never asked to start it."""
 SEARCHED = "the search has ended"
-"""That of the runs of a search for weak spots that has nothing more to do, or has reached its deadline."""
+"""The reason of a run whose exploration has finished or reached its deadline."""
 
 
 class ReasonCategory(StrEnum):

@@ -1,4 +1,4 @@
-"""steadyState: what must be true of the service, as documents say it."""
+"""The `steadyState` of an experiment: the probes that define when the service is healthy."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _Threshold = Annotated[int, Meta(ge=1, le=100)]
 
 
 class AskingNodes(Part):
-    """Nodes that ask a probe: by name, or by their labels."""
+    """The nodes that run a probe or send a load, selected by names or by labels."""
 
     names: Annotated[
         Annotated[list[Name], ONCE, Meta(min_length=1, max_length=limits.NODES)] | None, "Names of nodes."
@@ -39,27 +39,27 @@ From = Annotated[
     Literal["one", "targets"] | AskingNodes,
     Expected("one, targets, {names: [...]} or {selector: {...}}"),
 ]
-"""Which nodes ask."""
+"""The type of the field `from`, which says where a probe or load runs."""
 
 
 def rule_of(nodes: Literal["one", "targets"] | AskingNodes) -> Askers | TargetRule:
-    """These nodes, as the decisions read it."""
+    """Return the value of a `from` field in its resolved form."""
     if isinstance(nodes, AskingNodes):
         return TargetRule(tuple(nodes.names or ()), dict(nodes.selector or {}))
     return Askers(nodes)
 
 
 def in_one_place(probe: Mapping[str, Any]) -> Mapping[str, Any]:
-    """A probe as it is written, with `hiccupSeconds` beside its other times: it may also be one of the `parameters`."""
+    """Move `hiccupSeconds` from the `parameters` of a raw probe to its top level. Documents may use either place."""
     parameters = probe.get("parameters")
     if not isinstance(parameters, Mapping) or _HICCUP not in parameters or _HICCUP in probe:
         return probe
-    others = {name: value for name, value in parameters.items() if name != _HICCUP}
-    return {**probe, "parameters": others, _HICCUP: parameters[_HICCUP]}
+    remaining = {name: value for name, value in parameters.items() if name != _HICCUP}
+    return {**probe, "parameters": remaining, _HICCUP: parameters[_HICCUP]}
 
 
 class Probe(Part):
-    """One question about the service. What is asked and expected is checked with the type of the probe."""
+    """A repeated check of the service. The probe's type determines the fields of `parameters` and `expect`."""
 
     name: Annotated[StepName, "Name of the probe, unique in the orchestration."]
     type: Annotated[ProbeName, "Type of the probe, see below."]
@@ -94,6 +94,6 @@ class Probe(Part):
     ] = 1
 
     @classmethod
-    def written(cls, said: Mapping[str, Any]) -> Mapping[str, Any]:
-        """With `hiccupSeconds` in its place."""
-        return in_one_place(said)
+    def written(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Accept `hiccupSeconds` among the `parameters`, too."""
+        return in_one_place(data)

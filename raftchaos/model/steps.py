@@ -1,4 +1,4 @@
-"""steps: what an orchestration does, one after another."""
+"""The `steps` of an experiment: which faults are injected, for how long, and under which condition."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _BACKOFF_DEFAULT: Final = 1.0
 
 
 class ScenarioFault(Part):
-    """One fault of a scenario. Its parameters are checked with the fault of this type."""
+    """A fault and its parameters. The fault's type determines which parameters are valid."""
 
     type: Annotated[str, Meta(min_length=1), "A fault type, see `raftchaos fault types`."]
     parameters: Annotated[dict[str, Any], Meta(max_length=_STEP_PARAMETERS), "Parameters of the fault."] = {}
 
 
 class Alternative(Part):
-    """What a step does, without its condition."""
+    """A step without a condition, as it appears under `else`."""
 
     name: Annotated[StepName, "Name of the step, unique in the orchestration."]
     scenario: Annotated[
@@ -86,7 +86,7 @@ class Alternative(Part):
     ramp: Annotated[Ramp | None, "Repeats the step with growing strength: {parameter, from, to, steps}."] = None
 
     def validate(self) -> Violation | None:
-        if sum(one is not None for one in (self.scenario, self.faults, self.orchestration)) != 1:
+        if sum(source is not None for source in (self.scenario, self.faults, self.orchestration)) != 1:
             return FieldConflict("one of scenario, faults and orchestration")
         if self.search is not None and self.ramp is not None:
             return ExclusiveFields(("search", "ramp"))
@@ -96,19 +96,19 @@ class Alternative(Part):
 
     @property
     def backoff(self) -> float | None:
-        """Seconds before the first new attempt after a failure; None if there is none."""
+        """The delay before the first retry after a failure, or None if failures are not retried."""
         if not self.retries:
             return None
         return _BACKOFF_DEFAULT if self.backoff_seconds is None else self.backoff_seconds
 
 
 def _as_text(value: Any) -> Any:
-    """`when: "{{ zone == 'eu' }}"` was decided when its value was put in."""
+    """Turn a boolean back into an expression: substitution has already evaluated `when: "{{ zone == 'eu' }}"`."""
     return str(value).lower() if isinstance(value, bool) else value
 
 
 class Step(Alternative):
-    """One step. Its parameters are checked with the faults of its scenario, when that is looked up."""
+    """A step: faults that are active together for a duration. Its faults determine which parameters are valid."""
 
     when: Annotated[
         Annotated[str, Meta(max_length=limits.EXPRESSION)] | None,
@@ -131,9 +131,9 @@ class Step(Alternative):
 
 
 def entries(spec: Mapping[str, Any], field: str) -> Iterator[tuple[Path, Mapping[str, Any]]]:
-    """The mappings in a list of the spec with their places; after a step, that of its `else`."""
-    listed = spec.get(field)
-    for index, entry in enumerate(listed if isinstance(listed, list) else []):
+    """Yield the path and content of each mapping in a list field of a raw spec. An `else` follows its step."""
+    elements = spec.get(field)
+    for index, entry in enumerate(elements if isinstance(elements, list) else []):
         if isinstance(entry, Mapping):
             yield (field, index), entry
             if isinstance(entry.get("else"), Mapping):

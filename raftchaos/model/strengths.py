@@ -1,4 +1,8 @@
-"""ramp and search: one step of a document that stands for several of growing strength."""
+"""The fields `ramp` and `search`, which expand one step into a series of steps with increasing fault strength.
+
+The *strength* is the value of one fault parameter, such as `latencyMs`. The values form a geometric sequence. A ramp
+runs all of them in order, while a search bisects them to find the breaking point.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +18,17 @@ from raftchaos.model.part import Part
 from raftchaos.model.resolved import ResolvedFault
 from raftchaos.model.violations import FieldConflict, Violation
 
-_FINEST: Final = 1.15  # how much stronger a stage of a search is at least than the one before
-_STAGES: Final = 24  # of a search: it runs at most ten of them
+_FINEST: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
+_STAGES: Final = 24  # A search runs at most ten of them.
 
 _Strength = Annotated[float, Meta(gt=0)]
 
 
 class Search(Part):
-    """Find the breaking point: stages of growing strength, then halving what is left. A stage ends when the steady
-    state is broken, at the latest after `durationSeconds`; the next one begins once the service has recovered."""
+    """A search for the breaking point, which raises the strength in stages and then bisects the remaining range. A
+    stage ends when the steady state is breached, or after `durationSeconds`. The next one begins once the service has
+    recovered.
+    """
 
     parameter: Annotated[str, Meta(min_length=1), "Name of the parameter that changes, such as latencyMs."]
     from_: Annotated[_Strength, "Its weakest value, above 0."] = field(name="from")
@@ -35,20 +41,24 @@ class Search(Part):
 
     @property
     def stages(self) -> int:
-        """How many values there are, so that each is a sixth stronger than the one before, or a little more."""
+        """The number of strengths that is needed for a factor of about `_STAGE_RATIO` between neighbors."""
         return min(_STAGES, 1 + math.ceil(abs(math.log(self.to / self.from_)) / math.log(_FINEST)))
 
     def values(self) -> list[float]:
-        """The strengths, the weakest first, with three digits that count: equal factors lie between them."""
-        last = self.stages - 1
-        exact = [self.from_ * (self.to / self.from_) ** (place / last) for place in range(last + 1)]
-        whole = self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last
-        short = [float(f"{value:.3g}") for value in exact]
-        return list(dict.fromkeys(int(value) if whole else value for value in [self.from_, *short[1:-1], self.to]))
+        """Return the strengths as a geometric sequence, weakest first, rounded to three significant digits."""
+        last_index = self.stages - 1
+        exact = [self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)]
+        use_integers = (
+            self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last_index
+        )
+        rounded = [float(f"{value:.3g}") for value in exact]
+        return list(
+            dict.fromkeys(int(value) if use_integers else value for value in [self.from_, *rounded[1:-1], self.to])
+        )
 
 
 class Ramp(Search):
-    """The same step several times, stronger each time. A breach of the steady state ends the task, as always."""
+    """A step that is repeated with increasing strength. A breach of the steady state ends the task as usual."""
 
     steps: Annotated[
         int,
@@ -58,43 +68,48 @@ class Ramp(Search):
 
     @property
     def stages(self) -> int:
-        """How many values there are."""
+        """The number of strengths."""
         return self.steps
 
 
 class Strength(NamedTuple):
-    """A step of a document with one strength; `value` is None if it has only one."""
+    """The faults of a step at one strength. `value` is None if the step has neither a ramp nor a search."""
 
     faults: tuple[ResolvedFault, ...]
     value: float | None
 
 
-def strengths(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> list[Strength] | None:
-    """The step for each of its strengths. None if there is a problem, which is told once."""
-    growth = _growth(step)
-    own = step.get("parameters", {})
-    if growth is None or not isinstance(own, Mapping):  # the second is a problem, which is told there
-        faults = step_faults(use, step, scenarios)
+def strengths(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> list[Strength] | None:
+    """Return a variant of a raw step for each of its strengths, or report the first problem and return None."""
+    series = _growth(step)
+    parameters = step.get("parameters", {})
+    # `resolve_step_faults` rejects parameters that are no mapping.
+    if series is None or not isinstance(parameters, Mapping):
+        faults = step_faults(context, step, scenarios)
         return None if faults is None else [Strength(faults, None)]
-    if growth.parameter in own:
-        found = f"{growth.parameter}, which grows from {growth.from_:g} to {growth.to:g}"
-        use.problems.add(
-            use.origin, (*use.path, "parameters", growth.parameter), found, FieldConflict("no value of its own")
+    if series.parameter in parameters:
+        actual = f"{series.parameter}, which grows from {series.from_:g} to {series.to:g}"
+        context.problems.add(
+            context.origin,
+            (*context.path, "parameters", series.parameter),
+            actual,
+            FieldConflict("no value of its own"),
         )
         return None
-    stronger: list[Strength] = []
-    for value in growth.values():
-        faults = step_faults(use, {**step, "parameters": {**own, growth.parameter: value}}, scenarios)
+    variants: list[Strength] = []
+    for value in series.values():
+        faults = step_faults(context, {**step, "parameters": {**parameters, series.parameter: value}}, scenarios)
         if faults is None:
             return None
-        stronger.append(Strength(faults, value))
-    return stronger
+        variants.append(Strength(faults, value))
+    return variants
 
 
 def _growth(step: Mapping[str, Any]) -> Search | None:
-    """What a step in a document says under `search` or `ramp`; None if nothing, or if its form is wrong, which is told
-    elsewhere."""
-    for name, kind in (("search", Search), ("ramp", Ramp)):
+    """Return the `search` or `ramp` of a raw step. Return None if it has none, or one that structural validation
+    rejects.
+    """
+    for name, model_class in (("search", Search), ("ramp", Ramp)):
         if step.get(name) is not None:
-            return fitted(kind, step[name], silent)
+            return fitted(model_class, step[name], silent)
     return None

@@ -1,4 +1,4 @@
-"""What an orchestration is done to: nodes of the cluster, or pods of Kubernetes."""
+"""The targets of an experiment: nodes of the cluster, or Kubernetes pods."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from raftchaos.model.violations import ExclusiveFields, MissingField, Violation
 
 
 class TargetNodes(Part):
-    """The nodes of `names`, those with the labels of `selector`, or all active ones; then `count` or `percent`."""
+    """The nodes to target: by `names`, by `selector`, or all active ones. `count` or `percent` picks a subset."""
 
     names: Annotated[
         Annotated[list[Name], ONCE, Meta(min_length=1, max_length=limits.NODES)] | None, "Names of nodes."
@@ -44,18 +44,19 @@ class TargetNodes(Part):
         return super().validate()
 
     def rule(self) -> TargetRule:
-        """As the decisions read it."""
+        """Return the selection in its resolved form."""
         return TargetRule(tuple(self.names or ()), dict(self.selector or {}), self.count, self.percent)
 
 
 PODS: Final = ("targetPods", "targetServices")
-"""The fields that name pods, in a document and in its steps."""
+"""The fields that select pods, both in a spec and in a step."""
 
 _Namespace = Annotated[Name, Rule(lambda name: name != NEVER, f"another namespace: {NEVER} is never touched")]
 
 
 def _of_pods(selector: Any) -> Any:
-    if isinstance(selector, Mapping) and selector.keys() & {"matchLabels", "matchExpressions"}:  # as of a Deployment
+    # This is the syntax of a Deployment's selector.
+    if isinstance(selector, Mapping) and selector.keys() & {"matchLabels", "matchExpressions"}:
         raise ValueError("the labels themselves, such as {app: web}")
     return selector
 
@@ -64,7 +65,7 @@ _Selector = Annotated[dict[Label, Label], Meta(max_length=limits.LABELS), Writte
 
 
 class PodChoice(Part):
-    """What says which of some pods are meant, and what in them."""
+    """The fields that select pods, and a container and port within them."""
 
     selector: Annotated[
         _Selector,
@@ -95,10 +96,12 @@ class PodChoice(Part):
         return super().validate()
 
     def rule(self, namespace: str) -> PodRule:
-        """As the lookup of pods reads it; `namespace` is that of the document."""
-        where = self.namespace or namespace
+        """Return the selection in its resolved form. The document's `namespace` applies unless the selection has its
+        own.
+        """
+        effective_namespace = self.namespace or namespace
         return PodRule(
-            where,
+            effective_namespace,
             dict(self.selector),
             node_selector=dict(self.node_selector),
             count=self.count,
@@ -109,8 +112,9 @@ class PodChoice(Part):
 
 
 class TargetPods(PodChoice):
-    """Pods of Kubernetes by their labels or names. Only those whose `raftchaos.io/chaos` annotation, or that of their
-    namespace, says `enabled`."""
+    """Kubernetes pods, selected by labels or names. A pod is eligible only if it or its namespace has the annotation
+    `raftchaos.io/chaos: enabled`.
+    """
 
     names: Annotated[
         Annotated[list[PodName], ONCE, Meta(min_length=1, max_length=limits.PODS)] | None,
@@ -126,12 +130,12 @@ class TargetPods(PodChoice):
         return super().validate()
 
     def rule(self, namespace: str) -> PodRule:
-        """As the lookup of pods reads it."""
+        """Return the selection in its resolved form, including the pod names."""
         return replace(super().rule(namespace), names=tuple(self.names or ()))
 
 
 class TargetService(PodChoice):
-    """The pods of a service of Kubernetes."""
+    """The pods behind a Kubernetes service."""
 
     name: Annotated[Name, "Name of the service."]
     selector: Annotated[
@@ -140,7 +144,7 @@ class TargetService(PodChoice):
     ] = {}
 
     def rule(self, namespace: str) -> PodRule:
-        """As the lookup of pods reads it."""
+        """Return the selection in its resolved form, including the service's name."""
         return replace(super().rule(namespace), service=self.name)
 
 

@@ -1,4 +1,4 @@
-"""A task: one accepted execution of an orchestration."""
+"""The replicated state of a task, which is an experiment that the cluster has accepted."""
 
 from __future__ import annotations
 
@@ -12,90 +12,104 @@ from raftchaos.records.record import Count, Record
 
 
 class Called(Record, frozen=True, array_like=True):
-    """A hook that was called."""
+    """The result of calling a hook."""
 
     hook: Count
-    """Its place in the document."""
+    """The hook's index in the document."""
     at: HookAt
     failure: ProbeFailure | None = None
-    """None if it succeeded."""
+    """The reason for the failure, or None if the call succeeded."""
 
 
 class Task(Record, frozen=True):
-    """A task that has not ended. Times are wall-clock milliseconds that a leader stamped."""
+    """A task that has not ended yet. All times are wall-clock milliseconds, as stamped by a leader."""
 
     id: str
     orchestration: ResolvedOrchestration
     targets: tuple[str, ...]
-    """The nodes that it may touch, in name order, fixed at submit."""
+    """The sorted names of the nodes that the task may affect. They are fixed at submission."""
     max_nodes: Count
-    """At most this many nodes may be under faults of any task while this one runs."""
+    """The maximum number of nodes with active faults, from any task, while this task runs."""
     submitted_ms: Count
     deadline_ms: Count
     status: TaskStatus = TaskStatus.PENDING
     final: TaskStatus | None = None
-    """What it ends as; set once it is ended before its time."""
+    """The status with which the task will end. It is set when the task is stopped early."""
     explanation: Explanation = Explanation()
-    """Why it is ended before its time."""
+    """The reason why the task was stopped early."""
     started_ms: Count = 0
     resting_ms: Count = 0
-    """Since when no fault may begin until the service is healthy: a step left it unhealthy, or the task was resumed.
-    0 once the next fault is planned."""
+    """The time since which new faults have been waiting for the service to be healthy.
+
+    It is set when a step leaves the service unhealthy or the task is resumed, and reset to 0 when the next fault is
+    planned.
+    """
     recovering_ms: Count = 0
-    """When its last fault was off, if it has waited since then for the service to recover."""
+    """The time at which the last fault was reverted, if the task has been waiting for recovery since then."""
     judged: Judged = Judged()
-    """What was seen of the service in the steps that are over."""
+    """The evaluation of the service during the finished steps."""
     reserved: Count = 0
-    """Bytes that it and its runs may take in a snapshot at most."""
+    """The maximum number of bytes that the task and its runs may occupy in a snapshot."""
     submitted_by: str = ""
-    """Name of the caller who submitted it, or saved its schedule."""
+    """The name of the caller who submitted the task or saved its schedule."""
     token: str = ""
-    """Id of the API token with which they did. The task ends when that is revoked."""
+    """The ID of the API token that this caller used. The task ends if the token is revoked."""
     led_by: str = ""
-    """The leader when it was submitted."""
+    """The node that was the leader at submission."""
     approved_by: str = ""
-    """Name of the caller who let it begin, if it needed that."""
+    """The name of the caller who approved the task, if it required approval."""
     approved_ms: Count = 0
     hooks_at: HookAt | None = None
-    """Its hooks of this moment are being called, or were."""
+    """The group of hooks that is being called, or was called last."""
     hooks_ms: Count = 0
-    """Since when."""
+    """The time at which that group became due."""
     called: tuple[Called, ...] = ()
+    """The results of the hooks that have been called."""
     services: tuple[str, ...] = ()
-    """What its runs were granted: names of proxies, which stand before services; of a run on no proxy `node:NAME`. Only
-    the first by name are kept."""
+    """The services that the task's runs were granted, limited to the first few by name.
+
+    Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
+    """
     pods_ms: Count = 0
-    """When its last run had ended before its pods were last looked up; 0: they are those of its submit."""
+    """The end time of the last run before the latest pod lookup, or 0 if the pods date from the submission."""
     iteration: Count = 1
-    """The one that its pods were last looked up for; a later one may have begun."""
+    """The iteration for which the pods were last looked up. A later iteration may have begun since."""
     joins: tuple[Count, ...] = ()
-    """In a rollout: the first stage of each target. A stage is an iteration."""
+    """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
     searched: Searched = Searched()
-    """Of a search for weak spots."""
+    """The progress of the exploration, if the task is one."""
 
     @property
     def seed(self) -> int:
-        """Of its faults. The tickets of one search must mean nothing to the next one of the same document."""
-        wanted = self.orchestration
-        return wanted.seed if wanted.explore is None or wanted.one_by_one else seed_of_name(f"{wanted.seed}/{self.id}")
+        """The seed of the task's faults.
+
+        An exploration with trial tokens mixes in the task's ID, so that its tokens are meaningless to a later run of
+        the same document.
+        """
+        experiment = self.orchestration
+        if experiment.explore is None or experiment.one_by_one:
+            return experiment.seed
+        return seed_of_name(f"{experiment.seed}/{self.id}")
 
     @property
     def iterations(self) -> int:
-        """How often its steps are run through."""
+        """The number of times that the sequence of steps runs."""
         return max(self.joins, default=self.orchestration.iterations)
 
     def targets_in(self, iteration: int) -> tuple[str, ...]:
-        """The targets that have runs in an iteration."""
+        """Return the targets that take part in an iteration."""
         if not self.joins:
             return self.targets
-        return tuple(name for name, first in zip(self.targets, self.joins, strict=True) if first <= iteration)
+        return tuple(
+            name for name, first_stage in zip(self.targets, self.joins, strict=True) if first_stage <= iteration
+        )
 
     @property
     def touched(self) -> bool:
-        """Whether any of its faults may have been on. Until then it may wait for the faults of other tasks."""
+        """Whether any of the task's faults may have been active. Until then, it may wait for other tasks' faults."""
         return bool(self.services)
 
     @property
     def unfinished(self) -> bool:
-        """Whether it can still change."""
+        """Whether the task's status can still change."""
         return self.status not in FINAL

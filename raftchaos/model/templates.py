@@ -1,4 +1,4 @@
-"""Example documents to start from, with comments. Each is valid as it stands."""
+"""Commented example documents for users to start from. Each is valid without changes."""
 
 from __future__ import annotations
 
@@ -199,11 +199,11 @@ TEMPLATES: Final[dict[str, str]] = {
     "steady-state": _STEADY_STATE,
     "weak-spots": _WEAK_SPOTS,
 }
-"""The text of each example by its name."""
+"""The text of each example, by name."""
 
 
 def template(name: str = "parallel") -> str:
-    """The text of an example. Raises NotFound for a name that none has."""
+    """Return the text of an example, or raise `NotFound` if there is none with that name."""
     if name not in TEMPLATES:
         raise NotFound(f"found no template {name!r}", hint=spelling_hint(name, TEMPLATES))
     return TEMPLATES[name]

@@ -1,8 +1,10 @@
-"""When a schedule is due next. Asked by one peer, whose answer goes into the log: time zones change, and libraries
-disagree where clocks do.
+"""Computation of the times at which a schedule is due: by cron line, once, or at random.
 
-A daily job runs once on each day, also when its hour does not exist (then just after it) or exists twice (then the
-first time), as Debian's cron does it.
+Only one peer computes a due time, and the result goes into the replicated log. Peers could otherwise disagree, because
+time zone rules change and libraries treat daylight saving time differently.
+
+As in Debian's cron, a daily job runs exactly once a day. If its hour is skipped, it runs just afterward, and if its
+hour is repeated, it runs the first time.
 """
 
 from __future__ import annotations
@@ -26,65 +28,71 @@ SHORT: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
-"""Cron lines by the words that cron, and Kubernetes, take for them."""
+"""The macros that cron and Kubernetes accept, and the cron lines that they stand for."""
 
 _FIELDS: Final = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
-"""The fields of a cron line and how many values each has: a longer step would be due once in each round of them."""
+"""The number of values of each cron field. A larger step would silently mean once per cycle of the field."""
 _DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WINDOW: Final = re.compile(r"(?:(\w{3})(?:-(\w{3}))? )?(\d{1,2}):([0-5]\d)-(\d{1,2}):([0-5]\d)")
-_AHEAD: Final = 8  # days: within them every window opens
-_SPAN_MS: Final = 60_000  # a cron line has no two moments within a minute
-_SHORTEST_GAP_SECONDS: Final = 0.002  # a shorter random gap could round to the same millisecond, which would fire twice
+_AHEAD: Final = 8  # Every window opens within this many days.
+_SPAN_MS: Final = 60_000
+_SHORTEST_GAP_SECONDS: Final = 0.002  # A shorter gap could round to the same millisecond and fire twice.
 
 
-def following(when: When, after_ms: int, name: str) -> int:
-    """The first moment after this one, in milliseconds since 1970; 0 if there is none.
+def following(timing: When, after_ms: int, name: str) -> int:
+    """Return the first due time after `after_ms`, in milliseconds since the epoch, or 0 if there is none.
 
-    Random moments follow from `name` and `after_ms`: a second call gives the same. Raises ValueError for a cron
-    line or a window that cannot be read.
+    Random times have exponentially distributed gaps, and one that misses the window is moved to a random point in the
+    next window. They are derived from `name` and `after_ms`, so the same arguments always give the same result.
+
+    Raises:
+        ValueError: The cron line or the window is invalid, or the schedule has no time at all.
     """
-    if when.at_ms:
-        return when.at_ms if when.at_ms > after_ms else 0
-    zone = ZoneInfo(when.time_zone)
-    if when.cron:
-        moments = map(_ms, _cron(when.cron, datetime.fromtimestamp(after_ms / 1000, zone)))
-        found = next((moment for moment in moments if moment > after_ms), 0)  # an hour that comes twice: the first one
-        if not found:
-            raise ValueError(f"found the cron line {when.cron!r}, which is never due")
-        return found
-    if not when.mean_seconds:
-        raise ValueError("found no time")  # else it would be due at every moment
-    first, second = _chances(f"{name}/{after_ms}")
-    gap_seconds = max(-math.log(1 - first) * when.mean_seconds, _SHORTEST_GAP_SECONDS)
-    drawn = datetime.fromtimestamp(after_ms / 1000 + gap_seconds, zone)
-    if not when.window:
-        return _ms(drawn)
-    opens, closes = next(span for span in _spans(when.window, drawn) if span[1] > drawn)
-    return _ms(drawn if drawn >= opens else opens + second * (closes - opens))
-
-
-def latest(when: When, due_ms: int, now_ms: int) -> int:
-    """Of all moments of a cron line from `due_ms` to now the last one, since nothing piles up; of others there is no
-    second before the first is over."""
-    if not when.cron:
+    if timing.at_ms:
+        return timing.at_ms if timing.at_ms > after_ms else 0
+    zone = ZoneInfo(timing.time_zone)
+    if timing.cron:
+        times_ms = map(_ms, _cron(timing.cron, datetime.fromtimestamp(after_ms / 1000, zone)))
+        # In a repeated hour, only the first pass counts.
+        due_ms = next((time_ms for time_ms in times_ms if time_ms > after_ms), 0)
+        if not due_ms:
+            raise ValueError(f"found the cron line {timing.cron!r}, which is never due")
         return due_ms
-    found = due_ms
-    span = _SPAN_MS
-    while now_ms - span > due_ms:  # back from now in growing steps: an outage may have lasted for weeks
-        if (first := following(when, now_ms - span, "")) <= now_ms:
-            found = first
+    if not timing.mean_seconds:
+        raise ValueError("found no time")  # A mean of zero would make it due all the time.
+    gap_draw, window_draw = _chances(f"{name}/{after_ms}")
+    gap_seconds = max(-math.log(1 - gap_draw) * timing.mean_seconds, _SHORTEST_GAP_SECONDS)
+    candidate = datetime.fromtimestamp(after_ms / 1000 + gap_seconds, zone)
+    if not timing.window:
+        return _ms(candidate)
+    opens, closes = next(interval for interval in _spans(timing.window, candidate) if interval[1] > candidate)
+    return _ms(candidate if candidate >= opens else opens + window_draw * (closes - opens))
+
+
+def latest(timing: When, due_ms: int, now_ms: int) -> int:
+    """Return the last due time from `due_ms` to `now_ms`, since missed runs are not made up for.
+
+    Only a cron schedule can have missed several times. The others get their next time only after `due_ms` is handled.
+    """
+    if not timing.cron:
+        return due_ms
+    latest_ms = due_ms
+    lookback_ms = _SPAN_MS
+    while now_ms - lookback_ms > due_ms:  # Search backward in doubling steps, since an outage may have lasted weeks.
+        if (first_ms := following(timing, now_ms - lookback_ms, "")) <= now_ms:
+            latest_ms = first_ms
             break
-        span *= 2
-    while (more := following(when, found, "")) <= now_ms:
-        found = more
-    return found
+        lookback_ms *= 2
+    while (next_ms := following(timing, latest_ms, "")) <= now_ms:
+        latest_ms = next_ms
+    return latest_ms
 
 
 def _cron(line: str, after: datetime) -> Iterator[datetime]:
     from cronsim import CronSim, CronSimError
 
     fields = SHORT.get(line.strip(), line)
-    if len(fields.split()) != 5:  # the library also takes one for seconds
+    if len(fields.split()) != 5:  # The library would also accept a sixth field for seconds.
         raise ValueError(f"found the cron line {line!r}, expected five fields, or a word such as @daily")
     for field, (unit, size) in zip(fields.split(), _FIELDS.items(), strict=True):
         if any(step.isdigit() and int(step) > size for step in re.findall(r"/(\w+)", field)):
@@ -99,30 +107,34 @@ def _cron(line: str, after: datetime) -> Iterator[datetime]:
 
 
 def _spans(window: str, around: datetime) -> Iterator[tuple[datetime, datetime]]:
-    """When the window opens and closes, from the day of `around` on."""
-    found = _WINDOW.fullmatch(window.strip().lower())
-    if found is None or any(day and day not in _DAYS for day in found.group(1, 2)):
+    """Yield the opening and closing times of a window such as `Mon-Fri 10:00-16:00`, from the day before `around`."""
+    match = _WINDOW.fullmatch(window.strip().lower())
+    if match is None or any(day and day not in _DAYS for day in match.group(1, 2)):
         raise ValueError(f"found the window {window!r}, expected one such as Mon-Fri 10:00-16:00")
-    first = _DAYS.index(found[1]) if found[1] else 0
-    last = _DAYS.index(found[2]) if found[2] else first if found[1] else 6
-    days = {(first + step) % 7 for step in range((last - first) % 7 + 1)}
-    opens = timedelta(hours=int(found[3]), minutes=int(found[4]))
-    closes = timedelta(hours=int(found[5]), minutes=int(found[6]))
+    if match[1]:
+        first_day = _DAYS.index(match[1])
+        last_day = _DAYS.index(match[2] or match[1])
+    else:
+        first_day = 0
+        last_day = len(_DAYS) - 1
+    weekdays = {(first_day + step) % 7 for step in range((last_day - first_day) % 7 + 1)}
+    opens = timedelta(hours=int(match[3]), minutes=int(match[4]))
+    closes = timedelta(hours=int(match[5]), minutes=int(match[6]))
     day = timedelta(days=1)
     if opens >= day or closes > day or opens == closes:
         raise ValueError(f"found the window {window!r}, expected two different times from 0:00 to 24:00")
-    if closes < opens:  # over midnight, from the night of each of its days
+    if closes < opens:  # The window spans midnight, and belongs to the day on which it opens.
         closes += day
     midnight = around.replace(hour=0, minute=0, second=0, microsecond=0, fold=0)
-    for ahead in range(-1, _AHEAD):  # that of yesterday may still be open
-        begins = midnight + ahead * day
-        if begins.weekday() in days:
-            yield begins + opens, begins + closes
+    for day_offset in range(-1, _AHEAD):  # Yesterday's window may still be open.
+        day_start = midnight + day_offset * day
+        if day_start.weekday() in weekdays:
+            yield day_start + opens, day_start + closes
 
 
-def _chances(text: str) -> tuple[float, float]:
-    """Two numbers from 0 to below 1 that follow from a text."""
-    digest = hashlib.sha256(text.encode()).digest()
+def _chances(seed: str) -> tuple[float, float]:
+    """Derive two pseudorandom numbers in [0, 1) from a seed."""
+    digest = hashlib.sha256(seed.encode()).digest()
     return int.from_bytes(digest[:6]) / 2**48, int.from_bytes(digest[6:12]) / 2**48
 
 

@@ -1,4 +1,4 @@
-"""Values that many parts of a document have."""
+"""Constrained types for the values that occur in many sections of a document, such as names and durations."""
 
 from __future__ import annotations
 
@@ -12,50 +12,56 @@ from raftchaos import limits
 from raftchaos.model import names
 from raftchaos.model.hiding import SECRET
 from raftchaos.model.part import ONE_OR_MORE, OR_DATA, Expected, Rule, Schema
+from raftchaos.records.record import is_plain, pack
 
 _DESCRIPTION: Final = 4 * 1024
 
 
+def fits(value: object) -> bool:
+    """Return whether a value is plain data within the size limit for variables."""
+    return is_plain(value, limits.DOCUMENT_DEPTH) and len(pack(value)) <= limits.VARIABLES
+
+
 Description = Annotated[str, Meta(max_length=_DESCRIPTION)]
-"""Free text for people."""
+"""Free text for human readers."""
 
 Duration = Annotated[float, Meta(gt=0, le=limits.STEP_DURATION)]
-"""Seconds, above 0, at most a day."""
+"""A number of seconds, greater than 0 and at most a day."""
 
 Delay = Annotated[float, Meta(ge=0, le=limits.STEP_DURATION)]
-"""Seconds, from 0 to a day."""
+"""A number of seconds, from 0 to a day."""
 
 WholePercent = Annotated[int, Meta(ge=1, le=100)]
 """A whole number from 1 to 100."""
 
 NodeCount = Annotated[int, Meta(ge=1, le=limits.NODES)]
-"""How many nodes: at least one."""
+"""A number of nodes, at least 1."""
 
 
-def _text(pattern: str, longest: int) -> Schema:
-    """What a schema can say of a text that a rule checks: a regular expression for all of it, and its length."""
-    return Schema({"type": "string", "pattern": f"^{pattern}$", "minLength": 1, "maxLength": longest})
+def _text(pattern: str, max_length: int) -> Schema:
+    """Return the JSON schema of a string that matches a pattern as a whole and has a maximum length."""
+    return Schema({"type": "string", "pattern": f"^{pattern}$", "minLength": 1, "maxLength": max_length})
 
 
 Name = Annotated[str, Rule(names.is_name, names.NAME_RULE), _text(names.NAME_LETTERS, limits.NAME)]
 """A DNS label."""
 
 PodName = Annotated[str, Rule(names.is_pod_name, names.POD_NAME_RULE), _text(names.POD_NAME_LETTERS, limits.POD_NAME)]
-"""The name of a pod of Kubernetes."""
+"""The name of a Kubernetes pod."""
 
 ProxyName = Annotated[str, Rule(names.is_proxy_name, names.PROXY_NAME_RULE)]
-"""The name of a proxy of a node."""
+"""The name of a proxy."""
 
 StepName = Annotated[str, Rule(names.is_step_name, names.STEP_NAME_RULE), _text(r"[^/\s]([^/\n]*[^/\s])?", limits.NAME)]
-"""Free text in one line."""
+"""A name that may be any short, single line of text without a slash."""
 
 Label = Annotated[str, Rule(names.is_label, names.LABEL_RULE)]
-"""The key or the value of a label of a node."""
+"""The key or the value of a node's label."""
 
-_FAULT_BODY: Final = 4 * 1024  # characters of the answer of an injected error
+_FAULT_BODY: Final = 4 * 1024
 
 
-_HOST_NAME: Final = 200  # characters: files are named after it
+_HOST_NAME: Final = 200  # Host names become part of file names.
 _CALLED = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
 _HOST_GLOB = re.compile(r"[\w.*-]+")
 
@@ -71,50 +77,50 @@ def _is_network(text: str) -> bool:
 
 
 def _is_header_value(text: str) -> bool:
-    """Whether a header can hold it, and it does not begin another one."""
+    """Return whether a string is safe as a header value, so that it cannot inject another header."""
     return text.isascii() and text.isprintable()
 
 
 def _is_called(text: str) -> bool:
-    found = re.fullmatch(_CALLED, text) if len(text) <= _HOST_NAME else None
-    return found is not None and 0 < int(found[1] or 1) < 2**16
+    match = re.fullmatch(_CALLED, text) if len(text) <= _HOST_NAME else None
+    return match is not None and 0 < int(match[1] or 1) < 2**16
 
 
 def _is_path(text: str) -> bool:
-    """Whether the path of a request can be like it."""
+    """Return whether a glob could match the path of a request, which excludes the query."""
     return text.startswith(("/", "*")) and "?" not in text
 
 
 def tells_clients_apart(text: str) -> bool:
-    """Whether it is clientAddress, connection, trace, header:NAME or cookie:NAME."""
+    """Return whether a string is `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
     kind, _, name = text.partition(":")
-    named = kind in ("header", "cookie") and bool(_TOKEN.fullmatch(name))
-    return named or text in ("clientAddress", "connection", "trace")
+    is_header_or_cookie = kind in ("header", "cookie") and bool(_TOKEN.fullmatch(name))
+    return is_header_or_cookie or text in ("clientAddress", "connection", "trace")
 
 
 Probability = Annotated[float, Meta(ge=0, le=1)]
-"""A chance from 0 (never) to 1 (always)."""
+"""A probability from 0 (never) to 1 (always)."""
 
 Percent = Annotated[float, Meta(ge=0, le=100)]
-"""0 to 100."""
+"""A percentage from 0 to 100."""
 
 SomePercent = Annotated[float, Meta(gt=0, le=100)]
-"""Above 0, at most 100."""
+"""A percentage greater than 0 and at most 100."""
 
 Milliseconds = Annotated[float, Meta(ge=0, le=limits.FAULT_DELAY_MS)]
 """A span of time in milliseconds, from 0 to ten minutes."""
 
 Damage = Annotated[float, Meta(ge=0, le=limits.DAMAGE)]
-"""Part of the bytes that are changed."""
+"""The fraction of bytes that are corrupted."""
 
 Traffic = Annotated[int, Meta(ge=0, le=limits.TRAFFIC_BYTES)]
 """A number of bytes."""
 
 Direction = Literal["downstream", "upstream", "both"]
-"""downstream: what the service sends; upstream: what the client sends."""
+"""A direction of traffic: the service sends `downstream`, and the client sends `upstream`."""
 
 Client = Annotated[str, Rule(tells_clients_apart, "clientAddress, connection, trace, header:NAME or cookie:NAME")]
-"""What tells clients apart."""
+"""The property of a connection or request by which clients are distinguished."""
 
 Network = Annotated[
     str,
@@ -124,25 +130,25 @@ Network = Annotated[
 """An IP address, or a network in CIDR notation without host bits."""
 
 Token = Annotated[str, Rule(_TOKEN.fullmatch, "a name of letters, digits and hyphens")]
-"""A method, or the name of a header (RFC 9110, 5.6.2)."""
+"""An HTTP method or header name (RFC 9110, 5.6.2)."""
 
 Glob = Annotated[str, Meta(min_length=1, max_length=limits.MATCH_TEXT)]
-"""A text in which each * stands for any characters, also none."""
+"""A pattern in which `*` matches any sequence of characters, including the empty one."""
 
 PathGlob = Annotated[Glob, Rule(_is_path, "a path that begins with / or *, without its query")]
-"""The path of a request, or the service and method of a call."""
+"""A pattern for the path of a request, or for the service and method of a gRPC call."""
 
 HostGlob = Annotated[Glob, Rule(_HOST_GLOB.fullmatch, "a host name, as api.example.com or *.example.com")]
-"""The name of a host, or of several."""
+"""A pattern for host names."""
 
 Called = Annotated[str, Rule(_is_called, "a host name, or one with a port, as api.example.com or api.example.com:8443")]
-"""A service that a client names in its TLS handshake."""
+"""A host, with an optional port, that a client names in its TLS handshake."""
 
 Status = Annotated[
     Annotated[int, Meta(ge=200, le=599)] | Literal["1xx", "2xx", "3xx", "4xx", "5xx"],
     Expected("a status from 200 to 599, or 1xx to 5xx"),
 ]
-"""A status of a response, or a class of them."""
+"""An HTTP status code, or a class of codes such as `5xx`."""
 
 _FEW = Meta(min_length=1, max_length=limits.MATCH_VALUES)
 
@@ -154,16 +160,16 @@ Hosts = Annotated[list[HostGlob], _FEW, ONE_OR_MORE]
 Statuses = Annotated[list[Status], _FEW, ONE_OR_MORE]
 
 HeaderValue = Annotated[str, Meta(max_length=limits.HEADER_VALUE), Rule(_is_header_value, "visible ASCII characters")]
-"""What may stand behind the name of a header."""
+"""The value of an HTTP header."""
 
 SentHeaders = Annotated[dict[Token, Annotated[HeaderValue, SECRET]], Meta(max_length=limits.MATCH_VALUES)]
-"""Headers of a request to a service: they may hold its credentials."""
+"""The headers of a request to a service. Their values are secret, because they may be credentials."""
 
 MatchedTexts = Annotated[dict[Token, Annotated[Globs, SECRET]], Meta(max_length=limits.MATCH_VALUES)]
-"""Headers by name with what they have to be: people find their own requests by their tokens."""
+"""Patterns by header name. They are secret, because users select their own requests by their access tokens."""
 
 Body = Annotated[str, Meta(max_length=_FAULT_BODY), OR_DATA]
 """The body of a message."""
 
 SentBody = Annotated[Body, SECRET]
-"""That of a request to a service."""
+"""The body of a request to a service, which is treated as secret."""

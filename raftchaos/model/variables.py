@@ -1,7 +1,8 @@
-"""variables: values that an experiment names once, and `{{ name.path }}` stands for.
+"""The `variables` of an experiment, and the substitution of `{{ expression }}` in its other fields.
 
-The user who runs a file may set them, and only there the environment is read. The peer that is asked puts the values
-into the document before anything else looks at it, so the log has values only.
+The user who runs a file can override its variables. Environment variables are read only on that user's machine. The
+peer that receives the document substitutes all expressions before it validates anything else, so the replicated log
+contains only values.
 """
 
 from __future__ import annotations
@@ -15,41 +16,33 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.problem_text import format_problem
-from raftchaos.model.problems import Origin, Path, Problems
+from raftchaos.model.problems import Origin, Path, Problems, WrongExpression
 from raftchaos.model.violations import InvalidExpression, InvalidValue, MissingField, SizeLimitExceeded, Violation
-from raftchaos.records.record import is_plain, pack
 
 ENVIRONMENT: Final = "fromEnvironment"
-"""`{fromEnvironment: REGION, default: eu-1}` is a variable from the user's environment."""
+"""The key of a variable that is read from the user's environment, as in `{fromEnvironment: REGION, default: eu-1}`."""
 VARIABLE_RULE: Final = "letters, digits and _, no digit first, and no word of expressions"
 
-SHOWN: Final = 60  # characters of an expression that a message shows
-_WORDS: Final = "and|or|not|in|is|if|else|[Tt]rue|[Ff]alse|[Nn]one|self|steps|probes"  # that mean something else
+SHOWN: Final = 60
+_WORDS: Final = "and|or|not|in|is|if|else|[Tt]rue|[Ff]alse|[Nn]one|self|steps|probes"
 _NAME: Final = rf"(?!({_WORDS})$)[A-Za-z_][A-Za-z0-9_]{{0,62}}"
 
 
-class WrongExpression(Exception):
-    """An expression has no value. The arguments are those of `Problems.add`."""
-
-    def __init__(self, actual: str, violation: Violation, *, word: str = "") -> None:
-        super().__init__(format_problem(actual, violation))
-        self.found = actual
-        self.violation = violation
-        self.word = word
-
-
 class Given(NamedTuple):
-    """The values that a user gives to the variables of a file."""
+    """The values that a user supplies for the variables of a file."""
 
     settings: Mapping[str, Any] = {}
-    """By name; they win over what the file says. What was typed as text becomes what the file has there: 1.30 is the
-    name of a release where the file has a text, else a number."""
+    """Values by variable name, which take precedence over the file.
+
+    A string is converted to the type that the variable has in the file: `1.30` remains a string if the file has a
+    string, and becomes a number if the file has a number.
+    """
     environment: Mapping[str, str] = {}
+    """The user's environment variables."""
 
 
 def is_variable(name: str) -> bool:
-    """Whether expressions can name a variable so."""
+    """Return whether a name is valid for a variable."""
     return re.fullmatch(_NAME, name) is not None
 
 
@@ -61,40 +54,41 @@ def no_value(value: Any) -> Violation | None:
         return None
     if not _reads(value):
         return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
-    if "default" in value:  # the reader of the environment has put one of the two there
+    # `apply_overrides` would have replaced this by the environment's value or the default.
+    if "default" in value:
         return InvalidValue("a plain value: only `raftchaos run` reads an environment")
     return MissingField("a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`")
 
 
-def fits(value: Any) -> bool:
-    """Whether this is plain data of the size that variables may have."""
-    return is_plain(value, limits.DOCUMENT_DEPTH) and len(pack(value)) <= limits.VARIABLES
-
-
-def with_given(data: Any, given: Given) -> Any:
-    """A document whose variables have the values that are given."""
+def with_given(data: Any, overrides: Given) -> Any:
+    """Return a document in which the variables are replaced by the user's settings and environment."""
     spec = data.get("spec") if isinstance(data, Mapping) else None
     if not isinstance(spec, Mapping) or not isinstance(variables := spec.get("variables"), Mapping):
         return data
     values = {
-        name: _typed(given.settings[name], value) if name in given.settings else _read(value, given.environment)
+        name: _typed(overrides.settings[name], value)
+        if name in overrides.settings
+        else _read(value, overrides.environment)
         for name, value in variables.items()
     }
     return {**data, "spec": {**spec, "variables": values}}
 
 
-def _typed(given: Any, before: Any) -> Any:
-    """A value for a variable that has this one in the file. Where the file has none, what a number would not give back
-    stays a text, as 1.30 does."""
-    before = before.get("default") if _reads(before) else before
-    if not isinstance(given, str) or isinstance(before, str):
-        return given
+def _typed(override: Any, file_value: Any) -> Any:
+    """Convert an override that was typed as a string, guided by the variable's value in the file.
+
+    Unless the file has a string, the override is parsed as JSON if possible. A number that would not keep its spelling,
+    such as `1.30`, is converted only if the file has a number.
+    """
+    file_value = file_value.get("default") if _reads(file_value) else file_value
+    if not isinstance(override, str) or isinstance(file_value, str):
+        return override
     try:
-        found = json.loads(given)
+        parsed = json.loads(override)
     except ValueError:
-        return given
-    changed = isinstance(found, int | float) and json.dumps(found) != given
-    return given if changed and not isinstance(before, int | float) else found
+        return override
+    loses_spelling = isinstance(parsed, int | float) and json.dumps(parsed) != override
+    return override if loses_spelling and not isinstance(file_value, int | float) else parsed
 
 
 def _read(value: Any, environment: Mapping[str, str]) -> Any:
@@ -102,50 +96,59 @@ def _read(value: Any, environment: Mapping[str, str]) -> Any:
 
 
 def _reads(value: Any) -> bool:
-    """Whether a variable is to be read from the environment."""
-    right = isinstance(value, Mapping) and {ENVIRONMENT} <= value.keys() <= {ENVIRONMENT, "default"}
-    return right and isinstance(value[ENVIRONMENT], str)
+    """Return whether a variable's value is a well-formed `{fromEnvironment: NAME}`, with or without a default."""
+    has_valid_keys = isinstance(value, Mapping) and {ENVIRONMENT} <= value.keys() <= {ENVIRONMENT, "default"}
+    return has_valid_keys and isinstance(value[ENVIRONMENT], str)
 
 
 def rendered(
     data: Mapping[str, Any], origin: Origin, problems: Problems, prefix: Path
 ) -> tuple[dict[str, Any], Origin]:
-    """A document with the values of its expressions, and its origin: about one that has none, nothing else is told."""
+    """Substitute all expressions in the `spec` of a document.
+
+    Returns:
+        The new document, and its origin. The origin marks values whose expression failed as unreadable, which
+        suppresses follow-up errors.
+    """
     spec = data.get("spec")
     if not isinstance(spec, Mapping):
         return dict(data), origin
     variables = spec.get("variables")
-    rendering = _Rendering(origin, problems, variables if isinstance(variables, Mapping) else {})
+    renderer = _Rendering(origin, problems, variables if isinstance(variables, Mapping) else {})
     path = (*prefix, "spec")
-    filled = {key: value if key == "variables" else rendering.value(value, (*path, key)) for key, value in spec.items()}
-    return {**data, "spec": filled}, replace(origin, spoiled=origin.spoiled | rendering.spoiled)
+    rendered_spec = {
+        key: value if key == "variables" else renderer.value(value, (*path, key)) for key, value in spec.items()
+    }
+    return {**data, "spec": rendered_spec}, replace(origin, spoiled=origin.spoiled | renderer.spoiled)
 
 
 class _Rendering(Struct):
-    """Fills in one document."""
+    """The state of the substitution in one document, with limits on the number and size of its expressions."""
 
     origin: Origin
     problems: Problems
     variables: Mapping[str, Any]
     spoiled: set[Path] = field(default_factory=set)
     _known: dict[str, Any] = field(default_factory=dict)
+    """The value or error of each expression that has been evaluated."""
     _size: int = 0
 
     def value(self, value: Any, path: Path) -> Any:
-        """A value of the document with all that is in it."""
+        """Return a value with the expressions substituted at any depth."""
         if isinstance(value, str):
             return self._text(value, path) if "{{" in value else value
         if isinstance(value, Mapping):
-            return {key: self.value(inner, (*path, key)) for key, inner in value.items()}
+            return {key: self.value(child, (*path, key)) for key, child in value.items()}
         if isinstance(value, list):
-            return [self.value(inner, (*path, index)) for index, inner in enumerate(value)]
+            return [self.value(child, (*path, index)) for index, child in enumerate(value)]
         return value
 
     def _text(self, text: str, path: Path) -> Any:
-        before, *rest = text.split("{{")
-        parts = [before]
-        for part in rest:
-            expression, closed, after = part.partition("}}")
+        """Substitute the expressions in a string. If it is exactly one expression, the value keeps its type."""
+        prefix, *segments = text.split("{{")
+        parts = [prefix]
+        for segment in segments:
+            expression, closed, suffix = segment.partition("}}")
             try:
                 if not closed:
                     raise WrongExpression(
@@ -153,13 +156,13 @@ class _Rendering(Struct):
                     )
                 value = self._evaluate(expression.strip())
             except WrongExpression as error:
-                found = f"{{{{ {expression.strip()[:SHOWN]} }}}}: {error.found}" if closed else error.found
-                self.problems.add(self.origin, path, found, error.violation, word=error.word)
+                actual = f"{{{{ {expression.strip()[:SHOWN]} }}}}: {error.found}" if closed else error.found
+                self.problems.add(self.origin, path, actual, error.violation, word=error.word)
                 self.spoiled.add(path)
                 return text
-            if not (before or after) and len(rest) == 1:
+            if not (prefix or suffix) and len(segments) == 1:
                 return value
-            parts += [value if isinstance(value, str) else json.dumps(value, ensure_ascii=False), after]
+            parts += [value if isinstance(value, str) else json.dumps(value, ensure_ascii=False), suffix]
         return "".join(parts)
 
     def _evaluate(self, expression: str) -> Any:

@@ -1,7 +1,8 @@
-"""A search for weak spots, as the log carries it: what is to be explored, and what has been found.
+"""The replicated state of an exploration: what it may try, and what it has found.
 
-A *candidate* is one kind of fault at one proxy. A *set* of them is a sorted tuple of their places in
-`Exploration.candidates`. `raftchaos/core/exploring/DESIGN.md` says how the search works.
+A *candidate* is one kind of fault at one proxy. A *fault set* is a sorted tuple of indexes into
+`Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the service.
+`raftchaos/core/exploring/DESIGN.md` explains the algorithm.
 """
 
 from __future__ import annotations
@@ -18,104 +19,109 @@ from raftchaos.model.probe_counts import Under
 from raftchaos.records.record import Count, Finite, Record, Text
 
 RISK: Final = 0.05
-"""The chance that any weak spot of a search is false, at most; and again that any set only seems to hold."""
+"""The maximum probability that an exploration reports any false weak spot.
+
+The same bound applies separately to wrongly reporting any fault set as tolerated.
+"""
 HELD: Final = 0.1
-"""A set holds if less than this share of the requests that it touches fail."""
+"""The service tolerates a fault set if less than this share of the affected requests fail."""
 PROBE_HEADER: Final = "Raftchaos-Probe"
-"""The requests of probes have it, so that they never take part in a search."""
+"""The header that marks the requests of probes, so that they never take part in an exploration."""
 NO_HEADER: Final = "none"
-"""The identity of a search whose services pass nothing on."""
+"""The value of `explore.identity` for services that propagate no header."""
 NOWHERE: Final = (
     "the header `{header}` arrives at no proxy",
     "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
     "into its own requests",
 )
-"""What to say of `Findings.arrives_nowhere`, and what to advise."""
+"""The message and the advice for the case `Findings.header_reaches_no_proxy`."""
 
 Place = Annotated[int, Meta(ge=0, lt=limits.EXPLORE_FAULTS)]
+"""An index into `Exploration.candidates`."""
 Faults = Annotated[tuple[Place, ...], Meta(max_length=limits.EXPLORE_DRAWN)]
-"""A set of candidates, at most one of each proxy."""
+"""A set of candidates, with at most one for each proxy."""
 _Share = Annotated[float, Meta(ge=0, le=1)]
 
 
 class Candidate(Record, frozen=True, omit_defaults=True):
-    """One kind of fault at one proxy."""
+    """A kind of fault at a particular proxy."""
 
     proxy: Annotated[str, Meta(max_length=limits.PROXY_NAME)]
     name: Annotated[str, Meta(max_length=limits.NAME)]
-    """Of the kind, as the document calls it: `down`, `slow`."""
+    """The document's name for the kind of fault, such as `down` or `slow`."""
     type: str
     parameters: Mapping[str, Any]
-    """Complete, with the names that documents use; without a proxy, a matcher, a sample, a probability or pulses."""
+    """The complete parameters under their document keys, without proxy, matcher, sample, probability or pulse."""
     everybody: bool = False
-    """The requests of its proxy cannot be told apart, so all get it, in turns."""
+    """Whether this is a global fault: the proxy cannot tell requests apart, so the fault affects all while active."""
 
     def __str__(self) -> str:
         return f"{self.proxy} {self.name}"
 
 
 class Exploration(Record, frozen=True, omit_defaults=True):
-    """What a search may break, and what must stay true."""
+    """The resolved configuration of an exploration: the faults that it may try, its objectives and its limits."""
 
     entry: Annotated[str, Meta(max_length=limits.PROXY_NAME)]
-    """The proxy in front of the service: it decides who takes part, and sees whether they were served."""
+    """The proxy in front of the service, which selects the participants and observes their outcomes."""
     candidates: Annotated[tuple[Candidate, ...], Meta(min_length=1, max_length=limits.EXPLORE_FAULTS)]
     at_once: Annotated[int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE)] = 2
-    """How many faults a weak spot may need."""
+    """The maximum number of faults in a weak spot."""
     header: str = "baggage"
-    """What services pass on, in lower case."""
+    """The lowercase name of the header that the services propagate."""
     known: tuple[Faults, ...] = ()
-    """Accepted weak spots: never drawn, and no failure."""
+    """The accepted weak spots, which are never tried and do not fail the task."""
     error_share: _Share = 0.01
-    """A set may fail this share of requests, beyond what each smaller one fails, without being a weak spot."""
+    """The share of failures, beyond that of each of its subsets, that a fault set may cause without being a weak spot.
+    """
     late_ms: Annotated[float, Meta(gt=0, le=3_600_000)] | None = None
-    """A request that takes longer has failed; None: no time is promised."""
+    """The latency above which a request counts as failed, or None if there is no latency objective."""
     error_texts: tuple[Text, ...] = ()
-    """A response whose beginning has one of these has failed, whatever its status."""
+    """Strings that mark a response as failed, regardless of its status, if they occur at its beginning."""
     customers_share: _Share = 0.05
-    """Of all requests at the entry, how many may take part."""
+    """The share of the requests at the entry that may take part."""
     failures_at_most: Count = 2_000
-    """How many requests may fail with faults, all together."""
+    """The total number of requests that may fail under faults."""
     look_only: bool = False
-    """No fault is injected: it only reports what a search would meet."""
+    """Whether the exploration only observes the traffic, and injects no faults."""
 
     @property
     def one_by_one(self) -> bool:
-        """Whether all requests get one set after another, each in a step of its own, as no header tells them apart."""
+        """Whether each fault set is a step that affects all requests, because no header distinguishes them."""
         return self.header == NO_HEADER
 
     @property
     def never_at_once(self) -> list[str]:
-        """The proxies whose faults take turns, if pairs of them are left out for that."""
-        proxies = list(dict.fromkeys(one.proxy for one in self.candidates if one.everybody))
-        return proxies if proxies[1:] and self.at_once > 1 else []
+        """The proxies with global faults, if pairs are skipped because only one global fault is active at a time."""
+        proxies = list(dict.fromkeys(candidate.proxy for candidate in self.candidates if candidate.everybody))
+        return proxies if len(proxies) > 1 and self.at_once > 1 else []
 
 
 class Arm(Record, frozen=True):
-    """The requests of a duel that had one set."""
+    """The results of one arm of a paired test, that is, of the requests that had the same fault set."""
 
     faults: Faults
     requests: Count
     failed: Count
-    """Including the late ones."""
+    """The number of failed requests, including the late ones."""
     late: Count
     median_ms: Finite
 
 
 class WeakSpot(Record, frozen=True, omit_defaults=True):
-    """A set that breaks the service, while none with a fault less does."""
+    """A fault set that breaks the service, while no set with one fault less does."""
 
     faults: Faults
     endpoints: tuple[Text, ...]
-    """The one that the duel was fought on, then others that were seen to fail with it."""
+    """The endpoint on which the paired test ran, followed by others that were seen to fail under the set."""
     arms: tuple[Arm, ...]
-    """The whole set, then each set that lacks one fault."""
+    """The results for the whole set, followed by those for each subset with one fault less."""
     after_seconds: Finite
-    """Since the search began."""
+    """The time of the discovery, measured from the start of the exploration."""
 
 
 class State(StrEnum):
-    """What is known of a set."""
+    """The state of knowledge about a fault set. `HELD` means that the service tolerates it."""
 
     OPEN = "open"
     SUSPECTED = "suspected"
@@ -123,35 +129,36 @@ class State(StrEnum):
     HELD = "held"
     UNDECIDED = "undecided"
     NEVER_TOGETHER = "neverTogether"
-    """No request was seen to use all of its proxies."""
+    """No request was seen to use all of the set's proxies."""
 
 
 class Doubt(StrEnum):
-    """Why a set is undecided."""
+    """The reason why a fault set is undecided."""
 
     NONE = ""
     RARE = "rare"
-    """Too few requests used it."""
+    """Too few requests were affected by the set."""
     FAILS_SOMETIMES = "failsSometimes"
     ERROR_TEXT = "errorText"
-    """Its responses have a status below 500, and look like errors beside those without faults."""
+    """The responses have a status below 500, but look like errors compared with those without faults."""
     NO_EFFECT = "noEffect"
-    """One of its faults has left most requests as they were."""
+    """One of the faults left most requests unchanged."""
 
 
 class Cell(Record, frozen=True, array_like=True):
-    """What is known of one fault or one pair, over all endpoints."""
+    """The result for a single fault or a pair of faults, over all endpoints."""
 
     faults: Faults
     state: State
     touched: Count
-    """Requests that had drawn it and reached all of its proxies."""
+    """The number of requests that were assigned the set and reached all of its proxies."""
     failed: Count
     doubt: Doubt = Doubt.NONE
+    """The reason why the set is undecided, if it is."""
 
 
 class Passing(StrEnum):
-    """What becomes of the header on the way to a proxy."""
+    """The fate of the header with the trial token on the way from the entry to a proxy."""
 
     ARRIVES = "arrives"
     SOMETIMES = "sometimes"
@@ -163,113 +170,124 @@ class Passing(StrEnum):
 
 
 class Reach(Record, frozen=True):
-    """What one proxy has seen."""
+    """The traffic that one proxy has seen, and whether trial tokens reach it."""
 
     proxy: Text
     passing: Passing
     requests: Count
     marked: Count
-    """Those of them with a ticket."""
+    """The number of requests that carried a trial token."""
     calls: Count = 0
-    """Those of them that were calls of gRPC."""
+    """The number of requests that were gRPC calls."""
+
+
+_PILE_UP_FACTOR: Final = 3
+_PILE_UP_WAIT_MS: Final = 300
 
 
 class Strain(Record, frozen=True):
-    """What a fault multiplies: retries, or requests that are open at a time."""
+    """The additional load that a fault causes, in retries or in concurrent requests."""
 
     fault: Place
     calls_without: Finite
+    """The number of requests at the fault's proxy per customer request that reaches it, without the fault."""
     calls_with: Finite
-    """Requests that reach its proxy for each request of a customer that does."""
+    """The same ratio with the fault."""
     open_factor: Finite
-    """How many times as many requests would be open at the entry if everybody had it."""
+    """The factor by which concurrent requests at the entry would grow if all requests had the fault."""
     wait_ms: Finite = 0.0
-    """How much longer a request would take on average, at the endpoint where that is most."""
+    """The mean additional latency of a request, at the endpoint where it is highest."""
 
     @property
     def piles_up(self) -> bool:
-        """Whether pools may fill. A busy machine lowers the factor, but leaves the wait as it is."""
-        return self.open_factor >= 3 or self.wait_ms >= 300
+        """Whether pools may fill up. The wait is checked too, because a busy host lowers only the factor."""
+        return self.open_factor >= _PILE_UP_FACTOR or self.wait_ms >= _PILE_UP_WAIT_MS
 
 
 class Ending(StrEnum):
-    """Why a search has nothing more to do."""
+    """The reason why an exploration has nothing more to do."""
 
     NONE = ""
     SETTLED = "settled"
     BUDGET = "budget"
-    """`failures_at_most` is used up."""
+    """The budget `failures_at_most` is used up."""
     FULL = "full"
-    """The log has no room for more weak spots."""
+    """The findings cannot hold any more weak spots."""
     NOTHING_REACHED = "nothingReached"
-    """No request with a ticket reaches a proxy."""
+    """No request with a trial token reaches a proxy."""
     LOOKED = "looked"
+    """An exploration with `look_only` has finished observing."""
 
 
 class Findings(Record, frozen=True, omit_defaults=True):
-    """All that a search knows: people read it, and the next leader continues from it."""
+    """The results of an exploration so far. They are shown to users, and a new leader resumes from them."""
 
     seconds: Finite = 0.0
     requests: Count = 0
-    """At the entry."""
+    """The number of requests at the entry."""
     participants: Count = 0
     failed: Count = 0
-    """Participants that a fault touched and that failed."""
+    """The number of participants that were affected by a fault and failed."""
     weak_spots: tuple[WeakSpot, ...] = ()
-    """In the order in which they were found."""
+    """The weak spots in the order of their discovery."""
     cells: tuple[Cell, ...] = ()
-    """Single faults and pairs. `to_settle` says which of those without one are open."""
+    """The results for single faults and pairs. `fault_sets_to_settle` adds the sets that are still open."""
     reach: tuple[Reach, ...] = ()
     strains: tuple[Strain, ...] = ()
-    """Only those that multiply something."""
+    """The load amplification of those faults that cause any."""
     unsearched: tuple[Text, ...] = ()
-    """The busiest endpoints that got no faults: too few of their requests took part, or too many failed anyway."""
+    """The busiest endpoints that got no faults, because too few of their requests took part or too many failed anyway.
+    """
     unsearched_share: _Share = 0.0
-    """Of all requests, those of endpoints of which too few took part."""
+    """The share of all requests that went to endpoints with too few participants."""
     turn: Place | None = None
-    """The fault that everybody has now."""
+    """The global fault that is currently active."""
     remaining_seconds: Finite | None = None
-    """How long it will probably take until every set is settled; None: unknown."""
+    """The estimated time until every fault set is settled, or None if it is unknown."""
     ending: Ending = Ending.NONE
     memory: bytes = b""
-    """What only the search reads. People never get it."""
+    """The internal state of the search algorithm, which is never shown to users."""
 
     @property
     def arrives_nowhere(self) -> bool:
-        """Whether proxies have requests, and none has a trace of the header: they may not come through the entry."""
-        return {one.passing for one in self.reach} - {Passing.UNUSED, Passing.NOT_HTTP} == {Passing.DROPPED}
+        """Whether proxies see HTTP requests, but none with the header. The requests may be bypassing the entry."""
+        return {reach.passing for reach in self.reach} - {Passing.UNUSED, Passing.NOT_HTTP} == {Passing.DROPPED}
 
 
 def to_settle(exploration: Exploration, findings: Findings) -> list[Cell]:
-    """A cell for each fault and pair that needs an answer, also where the findings have none. Left out is what is
-    accepted, contains a weak spot, or is never tried: two faults at one proxy, and two for everybody."""
+    """Return a result for each single fault and pair that must be settled, with the state `OPEN` if none exists yet.
+
+    The list omits accepted weak spots, pairs that contain a weak spot, and pairs that are never tried: two faults at
+    the same proxy, or two global faults.
+    """
     candidates = exploration.candidates
-    known = set(exploration.known)
-    said = {spot.faults: Cell(spot.faults, State.BROKEN, 0, 0) for spot in findings.weak_spots}
-    sound = [place for place in range(len(candidates)) if (place,) not in known and (place,) not in said]
-    said |= {cell.faults: cell for cell in findings.cells}
-    sets: list[Faults] = [(place,) for place in range(len(candidates))]
-    for pair in combinations(sound if exploration.at_once > 1 else (), 2):
-        one = candidates[pair[0]]
-        other = candidates[pair[1]]
-        if one.proxy != other.proxy and not (one.everybody and other.everybody):
-            sets.append(pair)
-    return [said.get(faults) or Cell(faults, State.OPEN, 0, 0) for faults in sets if faults not in known]
+    accepted = set(exploration.known)
+    results = {spot.faults: Cell(spot.faults, State.BROKEN, 0, 0) for spot in findings.weak_spots}
+    pairable = [index for index in range(len(candidates)) if (index,) not in accepted and (index,) not in results]
+    results |= {result.faults: result for result in findings.cells}
+    fault_sets: list[Faults] = [(index,) for index in range(len(candidates))]
+    if exploration.at_once > 1:
+        for pair in combinations(pairable, 2):
+            first = candidates[pair[0]]
+            second = candidates[pair[1]]
+            if first.proxy != second.proxy and not (first.everybody and second.everybody):
+                fault_sets.append(pair)
+    return [results.get(faults) or Cell(faults, State.OPEN, 0, 0) for faults in fault_sets if faults not in accepted]
 
 
 class Searched(Record, frozen=True, omit_defaults=True):
-    """How far the search of a task is."""
+    """The progress of a task's exploration."""
 
     findings: Findings = Findings()
     over: str = ""
-    """Why no proxy takes part any more, a word of `core.reasons`; empty while the search continues."""
+    """The reason why the exploration has ended (see `raftchaos.core.reasons`), or "" while it continues."""
     absent: tuple[str, ...] = ()
-    """Its proxies that took part on no node when it was over."""
+    """The exploration's proxies that were not taking part on any node when it ended."""
     last_turn: Place | None = None
-    """The last fault that everybody had: the others are judged some seconds after they have suffered."""
+    """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
     turn_ended_ms: Count = 0
-    """When that was over; 0: not before the search was."""
+    """The time at which that fault ended, or 0 if it did not end before the exploration did."""
     counts: tuple[tuple[Count, Under], ...] = ()
-    """If sets are tried one by one: each step that is judged, with what the probe saw that suffered most."""
+    """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
     again: Count | None = None
-    """The step that is run a second time, since the loss of a node or a lease has spoiled the first."""
+    """The index of the step that is being repeated, because a lost node or lease invalidated its first attempt."""

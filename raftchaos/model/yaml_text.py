@@ -1,8 +1,8 @@
-"""YAML text into plain data that remembers its lines.
+"""A strict YAML loader that produces plain data and records the line of every value.
 
-The parser's events are read one by one, so nothing is built that was not asked for: aliases are never expanded, tags
-never obeyed, depth is bounded, and a key that is there twice is found. Plain scalars follow YAML 1.2: only true and
-false are booleans, and on, no or 1:30 are texts.
+The loader consumes the parser's event stream directly, which makes it safe for untrusted input: aliases are never
+expanded, tags are never interpreted, nesting is bounded, and duplicate keys are detected. Unquoted scalars follow YAML
+1.2, so only `true` and `false` are booleans, while `on`, `no` and `1:30` are strings.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raftchaos import limits
 from raftchaos.model.problems import Origin, Path, Problems, shown
 from raftchaos.model.violations import DuplicateName, InvalidSyntax, SizeLimitExceeded, Violation
 
-_DIGITS: Final = 40  # of one number in a document
+_DIGITS: Final = 40
 
 _INTEGER = re.compile(r"[-+]?[0-9]+")
 _OCTAL = re.compile(r"0o[0-7]+")
@@ -42,55 +42,56 @@ _WORDS: Final[dict[str, object]] = {
     ".NAN": float("nan"),
 }
 
-# The parser in C, where libyaml was there when PyYAML was built.
+# The C parser is available if PyYAML was built with libyaml.
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class _TooDeep(Exception):
-    """The text nests deeper than any document does; the rest of it is not read."""
+    """The text exceeds the maximum nesting depth, so the rest of it is not parsed."""
 
 
 class RawDocument(Struct, frozen=True):
-    """One document as plain data (dicts with text keys, lists, texts, numbers, booleans, None) and where it is."""
+    """A YAML document as JSON-like plain data, with its origin."""
 
     data: Any
     origin: Origin
 
 
 def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
-    """The documents of a text that are not empty, as far as they can be read; what is wrong goes to `problems`."""
+    """Return the non-empty documents of a text, as far as they can be parsed. Errors are added to `problems`."""
     unprintable = yaml.reader.Reader.NON_PRINTABLE.search(text)
     if unprintable is not None:
         line = text.count("\n", 0, unprintable.start()) + 1
-        found = f"the control character U+{ord(unprintable.group()):04X}"
-        problems.add(Origin(file, {(): line}), (), found, InvalidSyntax("text in YAML"))
+        actual = f"the control character U+{ord(unprintable.group()):04X}"
+        problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax("text in YAML"))
         return []
-    reader = _Reader(file, problems)
+    builder = _Reader(file, problems)
     try:
         for event in (events := iter(yaml.parse(text, Loader=_LOADER))):
             if isinstance(event, yaml.DocumentStartEvent):
-                reader.document(events)
+                builder.document(events)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark is not None else 1
-        found = f"no YAML ({error.problem or error.context})"
-        wanted = "a YAML document: check the indentation"
-        if "cannot start any token" in found and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
-            found = "a tab"
-            wanted = "spaces: YAML takes no tabs at the beginning of a line"
-        problems.add(Origin(file, {(): line}), (), found, InvalidSyntax(wanted))
-        reader.documents = [one for one in reader.documents if isinstance(one.data, dict)]  # a text is what it began as
+        actual = f"no YAML ({error.problem or error.context})"
+        expected = "a YAML document: check the indentation"
+        if "cannot start any token" in actual and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
+            actual = "a tab"
+            expected = "spaces: YAML takes no tabs at the beginning of a line"
+        problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax(expected))
+        # A scalar or list before the syntax error is probably just the beginning of the broken document.
+        builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]
     except yaml.YAMLError as error:
         problems.add(
             Origin(file, {(): 1}), (), f"no YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
         )
     except _TooDeep:
         pass
-    return [document for document in reader.documents if document.data is not None]
+    return [document for document in builder.documents if document.data is not None]
 
 
 class _Reader(Struct):
-    """Builds the documents from the events. One for each text."""
+    """A builder of the documents in one text, from the parser's events."""
 
     file: str
     problems: Problems
@@ -150,7 +151,7 @@ class _Reader(Struct):
             if key is None or key in mapping:
                 if key is not None:
                     self._twice((*path, key), line)
-                # Its place is that of nothing that is kept.
+                # The value is discarded. It is read under a path of its own, which no retained value has.
                 self._value(next(events), events, (*path, f"{key} (line {line})"))
                 continue
             self._lines[(*path, key)] = line
@@ -158,17 +159,20 @@ class _Reader(Struct):
         return mapping
 
     def _key(self, event: Any, events: Iterator[Any], path: Path, line: int) -> str | None:
-        """The name of a field, or None if it is not a text."""
+        """Read a mapping key. Report it and return None if it is not a string."""
         if isinstance(event, yaml.ScalarEvent) and event.tag is None and event.anchor is None:
-            plain = event.value if event.style else self._plain(event.value, (*path, event.value))
-            if isinstance(plain, str):
-                return plain
+            scalar = event.value if event.style else self._plain(event.value, (*path, event.value))
+            if isinstance(scalar, str):
+                return scalar
             self._at(
-                line, path, f"{shown(plain)} as the name of a field", InvalidSyntax(f'text, in quotes: "{event.value}"')
+                line,
+                path,
+                f"{shown(scalar)} as the name of a field",
+                InvalidSyntax(f'text, in quotes: "{event.value}"'),
             )
             return None
-        here = (*path, f"(line {line})")
-        value = self._value(event, events, here)
+        key_path = (*path, f"(line {line})")
+        value = self._value(event, events, key_path)
         if not isinstance(event, yaml.ScalarEvent | yaml.AliasEvent):
             self._at(
                 line,
@@ -180,7 +184,7 @@ class _Reader(Struct):
         return None
 
     def _plain(self, text: str, path: Path) -> Any:
-        """What a scalar without quotes is in YAML 1.2."""
+        """Return the value of an unquoted scalar according to YAML 1.2."""
         if text in _WORDS:
             return _WORDS[text]
         if len(text) > _DIGITS:
@@ -201,15 +205,15 @@ class _Reader(Struct):
         return text
 
     def _twice(self, path: Path, line: int) -> None:
-        first = self._lines.get(path, 0)
-        self._at(line, path, f"this field again (as in line {first})", DuplicateName("each field once"))
+        first_line = self._lines.get(path, 0)
+        self._at(line, path, f"this field again (as in line {first_line})", DuplicateName("each field once"))
 
-    def _at(self, line: int, path: Path, found: str, violation: Violation) -> None:
-        self.problems.add(Origin(self.file, {path: line}), path, found, violation)
+    def _at(self, line: int, path: Path, actual: str, violation: Violation) -> None:
+        self.problems.add(Origin(self.file, {path: line}), path, actual, violation)
 
-    def _note(self, path: Path, found: str, violation: Violation) -> None:
-        self.problems.add(self._origin, path, found, violation)
+    def _note(self, path: Path, actual: str, violation: Violation) -> None:
+        self.problems.add(self._origin, path, actual, violation)
 
-    def _spoil(self, path: Path, found: str, violation: Violation) -> None:
-        self._note(path, found, violation)
+    def _spoil(self, path: Path, actual: str, violation: Violation) -> None:
+        self._note(path, actual, violation)
         self._spoiled.add(path)

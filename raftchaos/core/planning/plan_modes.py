@@ -32,12 +32,12 @@ from raftchaos.core.planning.conditions import takes_place
 from raftchaos.core.progress import FAILING, UNSETTLED, Progress, SlotState, slots
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.problems import WrongExpression
 from raftchaos.model.reasons.execution import ConditionNotEvaluated
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Claim, Phase, ResolvedStep
 from raftchaos.model.runs import ANY_NODE
 from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
-from raftchaos.model.variables import WrongExpression
 from raftchaos.records.record import INTEGER
 
 

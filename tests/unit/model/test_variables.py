@@ -16,8 +16,9 @@ from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.expressions import evaluate
 from raftchaos.model.loading import load_documents, load_files, parse_schedule, parse_submission, resolve
+from raftchaos.model.problems import WrongExpression
 from raftchaos.model.resolved import Condition
-from raftchaos.model.variables import Given, WrongExpression
+from raftchaos.model.variables import Given
 from tests.support.documents import SHORTEST, one
 
 HEAD = """\
