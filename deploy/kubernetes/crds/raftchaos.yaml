@@ -21,8 +21,8 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: 'An experiment: steps, and the nodes that they are done on. The same document as in the files of `raftchaos
-          run`.'
+        description: 'An experiment: steps that inject faults, and the nodes or pods that they target. The same document as
+          in the files of `raftchaos run`.'
         required:
         - spec
         properties:
@@ -111,8 +111,8 @@ spec:
                 type: array
                 maxItems: 32
                 items:
-                  description: One question about the service. What is asked and expected is checked with the type of the
-                    probe.
+                  description: A repeated check of the service. The probe's type determines the fields of `parameters` and
+                    `expect`.
                   type: object
                   required:
                   - name
@@ -213,10 +213,10 @@ spec:
                 type: array
                 maxItems: 10
                 items:
-                  description: 'Requests that arrive at an even rate, whether the service answers or not, from the acceptance
-                    of the task until
+                  description: 'Requests that are sent at a constant rate, whether or not the service responds, from the time
+                    the task is
 
-                    its end.'
+                    accepted until it ends.'
                   type: object
                   required:
                   - requestsPerSecond
@@ -318,7 +318,8 @@ spec:
                 minItems: 1
                 maxItems: 200
                 items:
-                  description: One step. Its parameters are checked with the faults of its scenario, when that is looked up.
+                  description: 'A step: faults that are active together for a duration. Its faults determine which parameters
+                    are valid.'
                   type: object
                   required:
                   - name
@@ -339,7 +340,7 @@ spec:
                       minItems: 1
                       maxItems: 16
                       items:
-                        description: One fault of a scenario. Its parameters are checked with the fault of this type.
+                        description: A fault and its parameters. The fault's type determines which parameters are valid.
                         type: object
                         required:
                         - type
@@ -466,7 +467,7 @@ spec:
                       type: array
                       maxItems: 16
                       items:
-                        description: The pods of a service of Kubernetes.
+                        description: The pods behind a Kubernetes service.
                         type: object
                         required:
                         - name
@@ -632,7 +633,7 @@ spec:
                     minItems: 1
                     maxItems: 16
                     items:
-                      description: A kind of fault that a search tries at its proxies.
+                      description: A kind of fault that an exploration tries at its proxies.
                       type: object
                       required:
                       - type
@@ -716,7 +717,8 @@ spec:
                 type: array
                 maxItems: 10
                 items:
-                  description: A request or a command. What it says and expects is checked as for a probe of the same type.
+                  description: An HTTP request or a command. `parameters` and `expect` are the same as for a probe of that
+                    type.
                   type: object
                   required:
                   - name
@@ -766,7 +768,7 @@ spec:
                 type: array
                 maxItems: 32
                 items:
-                  description: One claim about a probe, a proxy, or everything that was recorded.
+                  description: A condition on a probe, on a proxy, or on all recorded metrics.
                   type: object
                   properties:
                     probe:
@@ -1020,7 +1022,7 @@ spec:
                 type: array
                 maxItems: 16
                 items:
-                  description: The pods of a service of Kubernetes.
+                  description: The pods behind a Kubernetes service.
                   type: object
                   required:
                   - name
@@ -1251,8 +1253,8 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: Named faults with default parameters, for the steps of orchestrations. The same document as in the files
-          of `raftchaos run`.
+        description: A named group of faults with default parameters, which the steps of experiments can refer to. The same
+          document as in the files of `raftchaos run`.
         required:
         - spec
         properties:
@@ -1279,7 +1281,7 @@ spec:
                 minItems: 1
                 maxItems: 16
                 items:
-                  description: One fault of a scenario. Its parameters are checked with the fault of this type.
+                  description: A fault and its parameters. The fault's type determines which parameters are valid.
                   type: object
                   required:
                   - type
