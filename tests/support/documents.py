@@ -1,4 +1,4 @@
-"""Documents of the tests."""
+"""A minimal experiment document, and a helper that resolves documents."""
 
 from __future__ import annotations
 
@@ -17,5 +17,6 @@ spec:
 
 
 def one(text: str) -> ResolvedOrchestration:
+    """Load and resolve a YAML text that contains exactly one experiment."""
     (resolved,) = resolve(load_documents(text, "test.yaml"))
     return resolved

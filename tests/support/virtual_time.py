@@ -1,4 +1,4 @@
-"""An event loop whose time jumps to the next timer: minutes of a protocol pass in milliseconds, always the same way."""
+"""An event loop whose time jumps to the next timer, so that long protocols run quickly and repeatably."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 
 class _JumpingSelector(selectors.DefaultSelector):  # type: ignore[misc,valid-type]
-    """Waits for nothing: what the loop would have waited is added to its time."""
+    """A selector that never blocks, and advances the virtual time by the timeout instead."""
 
     now = 0.0
 
@@ -21,6 +21,8 @@ class _JumpingSelector(selectors.DefaultSelector):  # type: ignore[misc,valid-ty
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
+    """An event loop that runs in virtual time."""
+
     def __init__(self) -> None:
         self.jumping = _JumpingSelector()
         super().__init__(self.jumping)
@@ -30,13 +32,14 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """The clocks of a machine in virtual time. `suspended` seconds pass on the clock and not for the loop's timers."""
+    """The clocks of a machine in virtual time."""
 
     def __init__(self, offset: float = 1000.0) -> None:
         self.offset = offset
         self.wall_offset = 0.0
 
     def suspend(self, seconds: float) -> None:
+        """Simulate a suspended machine: the boot clock advances, but the loop's timers do not."""
         self.offset += seconds
 
     def boot(self) -> float:
@@ -47,6 +50,6 @@ class VirtualClock:
 
 
 def run_virtually(main: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Runs a test in virtual time."""
+    """Run a coroutine function in virtual time."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(main())

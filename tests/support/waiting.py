@@ -1,4 +1,4 @@
-"""How tests wait for what happens elsewhere: in other tasks, threads and processes, which tell nobody."""
+"""Helpers that poll for events in other tasks, threads and processes."""
 
 from __future__ import annotations
 
@@ -16,9 +16,14 @@ CLOSING_SECONDS = 5.0
 
 
 async def until(condition: Callable[[], object], seconds: float = 30.0) -> None:
-    """Wait until the condition holds; the loop goes on meanwhile. Raises TimeoutError."""
+    """Poll until the condition holds, without blocking the event loop.
+
+    Raises:
+        TimeoutError: The condition did not hold within `seconds`.
+    """
     async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - any condition at all, seen from outside
+        # An arbitrary condition has no event to wait for.
+        while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.005)
 
 
@@ -28,12 +33,12 @@ async def connections_finish_closing() -> AsyncIterator[None]:
 
     `close()` on a transport only begins to close it: TLS still exchanges `close_notify`, and the other end has yet to
     read the end of the stream. If the loop stops first, both ends leak, which depends on the kernel's timing. A socket
-    that nobody closes at all is left for `tests.support.leaks` to report.
+    that is never closed is left for `tests.support.leaks` to report.
     """
-    before = _network_sockets()
+    initial_sockets = _network_sockets()
     yield
     with contextlib.suppress(TimeoutError):
-        await until(lambda: _network_sockets() <= before, CLOSING_SECONDS)
+        await until(lambda: _network_sockets() <= initial_sockets, CLOSING_SECONDS)
 
 
 async def finish_closing_after(work: Awaitable[T]) -> T:

@@ -1,4 +1,4 @@
-"""Nodes without processes: the real state machine over the log's twin, the real executor over the proxy's twin."""
+"""Runs agents in one process, with the real state machine and executor over a fake log and data plane."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PATIENCE = 20.0
 
 
 class ShiftedClock(SystemClock):
-    """The real clock, some time later."""
+    """The system clock, advanced by `shift` seconds."""
 
     def __init__(self) -> None:
         self.shift = 0.0
@@ -45,7 +45,7 @@ class ShiftedClock(SystemClock):
 
 
 class GivenLease:
-    """A lease as a test gives it."""
+    """A lease that the test grants directly."""
 
     def __init__(self, clock: ShiftedClock) -> None:
         self._clock = clock
@@ -56,11 +56,12 @@ class GivenLease:
         return now < self.end
 
     def begin(self, seconds: float = 3600.0) -> None:
-        self.end, self.epoch = self._clock.boot() + seconds, self.epoch + 1
+        self.end = self._clock.boot() + seconds
+        self.epoch += 1
 
 
 class KnowingReaper:
-    """A reaper that knows the lease."""
+    """A reaper that is always running and always knows when the lease ends."""
 
     running = True
 
@@ -73,7 +74,7 @@ class KnowingReaper:
 
 
 class StubbornProxy(InMemoryProxy):
-    """A proxy process that may not answer for a while."""
+    """A fake data plane that is unavailable while `answers` is false."""
 
     def __init__(self, clock: ShiftedClock) -> None:
         super().__init__(clock)
@@ -95,7 +96,7 @@ class StubbornProxy(InMemoryProxy):
 
 
 class FailureMeter(Meter):
-    """Counts reverts that failed."""
+    """A meter that counts failed reverts."""
 
     def __init__(self) -> None:
         self.failures = 0
@@ -105,7 +106,7 @@ class FailureMeter(Meter):
 
 
 class NoSocket:
-    """The twin never looks at it."""
+    """A placeholder for a listening socket, which the fake data plane never uses."""
 
     def fileno(self) -> int:
         return -1
@@ -115,10 +116,12 @@ class NoSocket:
 
 
 class NodeWorld:
-    """One node: replica, halts, executor, agent."""
+    """A node, consisting of a replica, its local halts, an executor and an agent."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path, incarnation: int) -> None:
-        self.name, self.folder, self.incarnation = name, folder, incarnation
+        self.name = name
+        self.folder = folder
+        self.incarnation = incarnation
         folder.mkdir(parents=True, exist_ok=True)
         self.clock = cluster.clock
         self.machine = ReplicatedState()
@@ -153,7 +156,7 @@ class NodeWorld:
         self.tasks = [asyncio.create_task(self.agent.run()), asyncio.create_task(self.halts.run())]
 
     async def kill(self) -> None:
-        """As by SIGKILL: nothing is reverted, nothing is said."""
+        """Stop the node as SIGKILL would, without reverting or reporting anything."""
         for task in self.tasks:
             task.cancel()
         await asyncio.gather(*self.tasks, return_exceptions=True)
@@ -167,12 +170,13 @@ class NodeWorld:
         return self.state.runs[run]
 
     def lapse(self) -> None:
+        """Make the lease expire, and notify the agent."""
         self.lease.end = self.clock.boot() - 0.001
         self.agent.on_lapsed(self.lease.epoch)
 
 
 class Cluster:
-    """Some nodes, and a test that plays the leader."""
+    """A cluster of nodes in which the test acts as the leader."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -182,7 +186,7 @@ class Cluster:
         self._ids = itertools.count(1)
 
     async def add(self, name: str, incarnation: int = 1, *, register: bool = True) -> NodeWorld:
-        """A node that has registered and holds a lease."""
+        """Start a node. If `register` is true, also register it and grant it a lease."""
         node = self.nodes[name] = NodeWorld(self, name, self.folder / name, incarnation)
         await node.start()
         if len(self.nodes) == 1:
@@ -198,7 +202,7 @@ class Cluster:
         return node
 
     async def say(self, command: Command) -> dict[str, Any]:
-        """Put a command into the log by the hand of any live peer."""
+        """Append a command to the log, and return its result."""
         replica = self.network.leader_replica()
         return (await replica.propose(f"test:{next(self._ids)}", encode(command))).result
 
@@ -210,7 +214,10 @@ class Cluster:
         mode: CoordinationMode = CoordinationMode.PARALLEL,
         retarget: bool = False,
     ) -> RunId:
-        """A task of one step, planned for the first node (or offered); the id of its run."""
+        """Submit a task with one step, plan its runs, and return the ID of the first node's run.
+
+        In peer-to-peer mode, the run is offered to all nodes instead.
+        """
         faults = (ResolvedFault("latency", {"latencyMs": 50.0}),)
         step = ResolvedStep("slow", "latency", faults, seconds, retarget=retarget)
         orchestration = ResolvedOrchestration(task, mode, TargetRule(), (step,), SafetyLimits(), 3600.0, 1)
@@ -230,4 +237,5 @@ class Cluster:
 
 
 def status_is(node: NodeWorld, run: RunId, *statuses: RunStatus) -> Callable[[], bool]:
+    """Return a condition that holds when the node sees the run in one of the given statuses."""
     return lambda: run in node.state.runs and node.state.runs[run].status in statuses

@@ -1,4 +1,4 @@
-"""Peers of one cluster for the tests of the agent's lease parts: the replicated log in memory and the real `apply`."""
+"""A cluster for tests of leases: the real state machine and lease components over an in-memory log."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.virtual_time import VirtualClock
 
 
 class Replica(InMemoryReplica):
-    """The twin, with trouble that it does not make by itself."""
+    """An in-memory replica that can stop applying entries, lose responses and fail to confirm leadership."""
 
     def __init__(self, name: str, machine: ReplicatedState, network: InMemoryNetwork) -> None:
         super().__init__(name, machine, network)
@@ -33,7 +33,7 @@ class Replica(InMemoryReplica):
         self.sent: list[tuple[str, dict[str, Any]]] = []
 
     def stop_applying(self) -> None:
-        """It sees the leader and its messages, but applies nothing more."""
+        """Stop applying entries, but keep following the leader and receiving messages."""
         self.applying = False
 
     def go_on_applying(self) -> None:
@@ -67,7 +67,7 @@ class Replica(InMemoryReplica):
 
 
 class Cluster(InMemoryNetwork):
-    """The log of all peers. Nobody leads before the first `elect`."""
+    """The replicas of all peers. There is no leader before the first call of `elect`."""
 
     def __init__(self, *names: str) -> None:
         super().__init__(VirtualClock(0))
@@ -77,35 +77,35 @@ class Cluster(InMemoryNetwork):
         for name in names:
             self.logs[name] = Replica(name, ReplicatedState(), self)
         self.separate()
-        self.term = 0  # the twin elects as soon as it can
+        self.term = 0  # The in-memory network elected a leader as soon as the first replica was added.
 
     def separate(self) -> None:
-        """Nobody reaches anybody: without a majority nobody leads."""
+        """Disconnect all peers from each other, so that there is no majority and no leader."""
         self.partition(*([name] for name in self.names))
 
     def isolate(self, name: str) -> None:
         self.partition([name], [other for other in self.names if other != name])
 
     def elect(self, name: str) -> None:
-        """This peer leads in a new term. Who was separated from everybody is so no more; who was isolated still is."""
+        """Make a peer the leader of a new term. This undoes `separate`, but not `isolate`."""
         self.leader = None
         if len(self._groups) == len(self.names):
             self._groups = []
         self.settle(leader=name)
 
     def commands(self, kind: type[Command]) -> list[Any]:
-        """What is in the log of this kind, repetitions of a request left out."""
-        first = {entry.request_id: decode(entry.command) for entry in reversed(self.log)}
-        return [command for command in reversed(first.values()) if isinstance(command, kind)]
+        """Return the commands of one type in the log, without repetitions of the same request."""
+        commands_by_request = {entry.request_id: decode(entry.command) for entry in reversed(self.log)}
+        return [command for command in reversed(commands_by_request.values()) if isinstance(command, kind)]
 
 
 def this_peer(log: Replica, incarnation: int = 1, clock: VirtualClock | None = None) -> ThisPeer:
-    clocks = LogClock(clock or VirtualClock(), log.machine)
-    return ThisPeer(log.name, incarnation, f"dir-{log.name}", log=log, machine=log.machine, clock=clocks)
+    log_clock = LogClock(clock or VirtualClock(), log.machine)
+    return ThisPeer(log.name, incarnation, f"dir-{log.name}", log=log, machine=log.machine, clock=log_clock)
 
 
 class Peer:
-    """The lease parts of one peer on its replica."""
+    """The lease keeper, the leader role and the registration of one peer."""
 
     def __init__(self, cluster: Cluster, name: str, plan: Planner = lambda _state, _now_ms, _health: []) -> None:
         self.name = name
@@ -117,7 +117,8 @@ class Peer:
         self.directory = f"dir-{name}"
         self.told: list[tuple[str, int]] = []
         self.this = this_peer(self.log, clock=self.clock)
-        self.mailbox, self.request_ids = self.this.mailbox, self.this.request_ids
+        self.mailbox = self.this.mailbox
+        self.request_ids = self.this.request_ids
         self.keeper = LeaseKeeper(self.this, health=lambda: self.unwell)
         self.leader = Leader(self.this, plan)
         self.registration = Registration(self.this, describe=self.describe, clean=lambda: self.clean)
@@ -138,4 +139,4 @@ class Peer:
         self.told.append(("lapsed", epoch))
 
     def start(self, group: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        return [group.create_task(part.run()) for part in (self.keeper, self.leader, self.registration)]
+        return [group.create_task(component.run()) for component in (self.keeper, self.leader, self.registration)]

@@ -1,4 +1,4 @@
-"""Series in which each reading remembers the one before."""
+"""Generates autocorrelated noise with a first-order autoregressive process, AR(1)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,12 @@ import numpy as np
 
 from raftchaos.analytics.series import Floats
 
+_BURN_IN_SAMPLES = 200
+"""The number of initial samples that are discarded, so that the series does not depend on its first value."""
+
 
 def ar1(count: int, rho: float, seed: int) -> Floats:
-    """So many readings around 0, whose neighbours correlate by `rho`."""
-    shocks = np.random.default_rng(seed).normal(size=count + 200).tolist()
-    return np.array(list(accumulate(shocks, lambda before, shock: rho * before + shock)))[200:]
+    """Return `count` samples with mean 0 and lag-1 autocorrelation `rho`."""
+    shocks = np.random.default_rng(seed).normal(size=count + _BURN_IN_SAMPLES).tolist()
+    samples = accumulate(shocks, lambda previous, shock: rho * previous + shock)
+    return np.array(list(samples))[_BURN_IN_SAMPLES:]

@@ -1,4 +1,4 @@
-"""Series with seasons, for tests."""
+"""Generates time series with a seasonal pattern."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ HOUR = 3_600.0
 
 
 def hourly(values: Floats) -> Series:
-    """Return the values as a series with one reading an hour."""
+    """Return the values as a series with one sample per hour."""
     return Series.regular(START, HOUR, values)
 
 

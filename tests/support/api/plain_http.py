@@ -1,4 +1,4 @@
-"""Plain HTTP to the API, as any client speaks it."""
+"""Helpers for calling the API over unencrypted HTTP."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ API = "/api/v1"
 
 
 def plain(peers: list[str], *, timeout: float = 10.0) -> Client:
-    """A client of peers that run with --insecure."""
+    """Return a client for peers that run with --insecure."""
     return Client(peers, timeout=timeout, credentials=Credentials(insecure=True))
 
 
 async def problem(response: aiohttp.ClientResponse, status: int, code: str) -> dict[str, Any]:
+    """Assert that a response is a problem document with the given status and code, and return its body."""
     assert response.status == status
     assert response.content_type == "application/problem+json"
     body: dict[str, Any] = json.loads(await response.read())

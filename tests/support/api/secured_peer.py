@@ -1,4 +1,4 @@
-"""A peer whose API is as safe as a real one's, for the tests of who may call what."""
+"""A fake peer behind the real TLS and authentication, for tests of access control."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DOOR = Door(hosts=frozenset({"peer.example"}), metrics_allow=("192.0.2.0/24",))
 
 @dataclass
 class Secured:
-    """One peer that serves its API over TLS and over a Unix socket."""
+    """A peer that serves its API over TLS and over a Unix socket."""
 
     peer: FakePeer
     server: ApiServer
@@ -39,12 +39,16 @@ class Secured:
     folder: Path
 
     def token(self, role: str, *, seconds: float = 60.0, name: str = "") -> str:
+        """Create an API token with the given role, and return its text."""
         token = new_api_token()
         self.peer.write(commands.CreateToken(token.id, name or role, role, token.digest, seconds))
         return token.text
 
     async def ask(self, method: str, path: str, **more: Any) -> tuple[int, dict[str, Any]]:
-        """Over TLS, with these headers and body."""
+        """Send a request over TLS, and return the status and the JSON body.
+
+        The keyword `chain` gives a client certificate. Other keywords are passed to aiohttp.
+        """
         chain = more.pop("chain", None)
         connector = aiohttp.TCPConnector(ssl=client_context(self.authorities, chain))
         async with (

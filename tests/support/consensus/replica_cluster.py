@@ -1,4 +1,4 @@
-"""What the tests of consensus share: a small state machine, and clusters of real replicas in one loop."""
+"""A small state machine, and clusters of real or in-memory replicas that share one event loop."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ QUICK = Timeouts(election_min=0.15, election_max=0.3, heartbeat=0.03)
 
 
 class Machine:
-    """Remembers every command, each request id once."""
+    """A state machine that records every command, once per request ID."""
 
     def __init__(self) -> None:
         self.commands: list[str] = []
@@ -46,10 +46,12 @@ class Machine:
 
 
 class RealCluster:
-    """Replicas on loopback, each with its own directory; may be killed, restarted and cut off."""
+    """Real replicas on the loopback interface, each with its own data directory."""
 
     def __init__(self, root: Path, timeouts: Timeouts = QUICK, **options: Any) -> None:
-        self.root, self.timeouts, self.options = root, timeouts, options
+        self.root = root
+        self.timeouts = timeouts
+        self.options = options
         self.replicas: dict[str, Replica] = {}
         self.machines: dict[str, Machine] = {}
         self.addresses: dict[str, str] = {}
@@ -71,11 +73,13 @@ class RealCluster:
         )
 
     async def found(self, name: str) -> Replica:
+        """Start the first replica of a new cluster."""
         machine = self.machines[name] = Machine()
         replica = Replica.create(self.config(name), machine, clock=SystemClock(), rng=random.Random(name))
         return await self._start(name, replica)
 
     async def expect(self, name: str, members: dict[str, str]) -> Replica:
+        """Start a replica that waits to be added to the cluster of `members`."""
         machine = self.machines[name] = Machine()
         return await self._start(
             name, Replica.join(self.config(name), machine, members=members, rng=random.Random(name))
@@ -96,10 +100,10 @@ class RealCluster:
     async def add(self, name: str) -> Replica:
         leader = await self.leader()
         replica = await self.expect(name, leader.members)
-        while True:  # until the test's own timeout
+        while True:  # Only the test's timeout limits the retries.
             try:
                 await leader.add_voter(name, self.addresses[name], timeout=5)
-            except Conflict:  # on a busy machine another one may have to lead, or the same one again
+            except Conflict:  # On a busy machine, there may have been a new election.
                 leader = await self.leader()
             else:
                 return replica
@@ -122,25 +126,25 @@ class RealCluster:
         return [replica for replica in self.replicas.values() if replica.status().leader_ready]
 
     async def leader(self) -> Replica:
-        def one() -> bool:
+        def has_one_leader() -> bool:
             return len(self.leaders()) == 1
 
-        await until(one)
+        await until(has_one_leader)
         return self.leaders()[0]
 
     async def settled(self) -> Replica:
-        """Everyone runs, follows the same leader, and has applied the same."""
+        """Wait until all replicas are ready, agree on the leader and have applied the log. Return the leader."""
 
-        def same() -> bool:
-            status = [replica.status() for replica in self.replicas.values()]
+        def has_converged() -> bool:
+            statuses = [replica.status() for replica in self.replicas.values()]
             return (
-                len({each.leader for each in status}) == 1
-                and all(each.ready for each in status)
-                and len({each.applied_index for each in status}) == 1
-                and status[0].applied_index == max(each.last_index for each in status)
+                len({replica_status.leader for replica_status in statuses}) == 1
+                and all(replica_status.ready for replica_status in statuses)
+                and len({replica_status.applied_index for replica_status in statuses}) == 1
+                and statuses[0].applied_index == max(replica_status.last_index for replica_status in statuses)
             )
 
-        await until(same)
+        await until(has_converged)
         return await self.leader()
 
     def followers(self) -> list[str]:
@@ -148,7 +152,7 @@ class RealCluster:
 
 
 async def write(cluster: RealCluster, count: int, prefix: str = "w", size: int = 10) -> None:
-    """Write so many commands through the leader, a hundred at a time."""
+    """Write `count` commands through the leader, in batches of 100."""
     leader = await cluster.leader()
     for start in range(0, count, 100):
         batch = range(start, min(count, start + 100))
@@ -156,7 +160,7 @@ async def write(cluster: RealCluster, count: int, prefix: str = "w", size: int =
 
 
 class TwinCluster:
-    """The same over the in-memory twin."""
+    """The counterpart of `RealCluster` with in-memory replicas."""
 
     def __init__(self) -> None:
         self.network = InMemoryNetwork()
@@ -190,5 +194,5 @@ class TwinCluster:
             await self.stop(name)
 
     async def leader(self) -> ReplicatedLog:
-        await until(lambda: any(each.status().leader_ready for each in self.replicas.values()))
-        return next(each for each in self.replicas.values() if each.status().leader_ready)
+        await until(lambda: any(replica.status().leader_ready for replica in self.replicas.values()))
+        return next(replica for replica in self.replicas.values() if replica.status().leader_ready)

@@ -1,4 +1,4 @@
-"""What the tests of several commands have in common: refusals, and a run that is active."""
+"""Assertions and setup that the tests of several commands share."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.core.state_machine_driver import World, orchestration, step
 
 
 def refused(result: dict[str, Any], code: str, *words: str) -> dict[str, Any]:
-    """Checks a refusal: its code is one of the tree of errors, and its text says these words."""
+    """Assert that a command was refused with a known error code and a message that contains `words`."""
     assert not result["ok"], result
     assert result["code"] == code, result
     assert code == "stale-term" or code in all_errors()
@@ -20,12 +20,12 @@ def refused(result: dict[str, Any], code: str, *words: str) -> dict[str, Any]:
 
 
 def active_run(world: World, task: str = "t", **changes: Any) -> str:
-    """Submits a task with one long step and waits until it is active; the id of its first run."""
+    """Submit a task with one long step, wait until it is active, and return the ID of its first run."""
     world.accept(task, orchestration("parallel", step("one", 100), **changes))
     world.pass_time(1)
-    first = world.state.runs_of(task)[0]
-    assert first.status is RunStatus.ACTIVE
-    return str(first.id)
+    first_run = world.state.runs_of(task)[0]
+    assert first_run.status is RunStatus.ACTIVE
+    return str(first_run.id)
 
 
 def new_node() -> dict[str, Any]:

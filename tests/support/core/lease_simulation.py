@@ -1,9 +1,11 @@
-"""A small world for the pure lease rules: one node, two peers that lead in turn, a log, and everything that goes wrong.
+"""A discrete-event simulation of the lease rules, with one node, two alternating leaders and a log.
 
-Discrete events on one true time; every machine has its own clock with its own offset and drift. Messages are lost,
-delayed and reordered, machines freeze, leaders are deposed without knowing it and their last commands survive or not,
-commands are applied late. The world checks, at every instant that matters, that no NodeFailed is in the log before the
-node's lease is over and its time to revert has passed, and that a lease is not renewed while its node counts as failed.
+Events are ordered by true time, and every machine has a clock with its own offset and drift. Messages are lost, delayed
+and reordered. Machines freeze and apply commands late. Leaders are deposed without noticing, and their last commands
+may or may not survive.
+
+The simulation checks two invariants. `NodeFailed` is not committed before the node's lease has expired and its time to
+revert has passed. A lease is not renewed while its node is recorded as failed.
 """
 
 from __future__ import annotations
@@ -22,25 +24,25 @@ from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import NodeStatus
 
 NODE = "n1"
-LATE = 0.05  # seconds that a check may be late by
+LATE = 0.05  # A check may be late by this much.
 
 
 class Broken(AssertionError):
-    """A schedule has broken a promise of the lease."""
+    """A schedule violated an invariant of the lease."""
 
 
 def apply(state: ClusterState, command: Command, index: int) -> ClusterState:
-    """The state after a command of the log."""
+    """Return the state after applying one command."""
     return core_apply(state, command, Context(index, 0, state.term)).state
 
 
 def failed(state: ClusterState) -> bool:
-    """Whether the node counts as failed."""
+    """Return whether the node is recorded as failed."""
     return NODE in state.nodes and state.nodes[NODE].status is NodeStatus.FAILED
 
 
 class Machine:
-    """A clock, a frozen flag, and how much of the log it has applied."""
+    """A machine that has its own clock, can be frozen, and has applied a prefix of the log."""
 
     def __init__(self, rng: random.Random) -> None:
         self.offset = rng.uniform(10, 1000)
@@ -52,7 +54,7 @@ class Machine:
 
 
 class LeadingPeer(Machine):
-    """A peer that may lead; it learns only later that it was deposed."""
+    """A peer that can be the leader. It notices only later that it was deposed."""
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__(rng)
@@ -62,7 +64,10 @@ class LeadingPeer(Machine):
 
 
 class World:
-    """See the module. `leases_class` and `node_lease_class` may be replaced by broken ones, to see them found."""
+    """A simulated cluster.
+
+    Tests can pass a defective `leases_class` or `node_lease_class` to verify that the defect is detected.
+    """
 
     def __init__(
         self,
@@ -79,11 +84,14 @@ class World:
         self.log: list[Command] = []
         self.truth = ClusterState()
         self.term = 0
-        self.pending: list[tuple[int, Command]] = []  # appended by a leader, not committed
+        # A leader has appended these, but they are not committed.
+        self.pending: list[tuple[int, Command]] = []
         self.node = Machine(self.rng)
         self.peers = [LeadingPeer(self.rng), LeadingPeer(self.rng)]
         self.leader = self.peers[0]
-        self.loss, self.delay, self.commit_delay = 0.0, 0.02, 0.01
+        self.loss = 0.0
+        self.delay = 0.02
+        self.commit_delay = 0.01
         self.unpinged = 0.2
         self.failures = self.renewals = self.lapses = 0
         self.incarnation = 0
@@ -99,7 +107,7 @@ class World:
         heapq.heappush(self.events, (self.now + delay, self.count, action))
 
     def on(self, machine: Machine, delay: float, action: Callable[[], None]) -> None:
-        """After `delay`, as soon as the machine is not frozen."""
+        """Run an action after `delay` seconds, or later if the machine is frozen at that time."""
 
         def run() -> None:
             if self.now < machine.frozen_until:
@@ -125,20 +133,22 @@ class World:
     # ---- the log ------------------------------------------------------------------------------------------------
 
     def elect(self) -> None:
-        """A majority follows another peer, or the same in a new term; the old leader does not know."""
+        """Elect a random peer in a new term, without notifying the previous leader."""
         self.term += 1
         survivors = [command for _, command in self.pending if self.rng.random() < 0.5]
         self.pending = []
         for command in survivors:
             self.commit(command)
         self.leader = self.rng.choice(self.peers)
-        peer, term = self.leader, self.term
+        peer = self.leader
+        term = self.term
         self.on(peer, self.rng.uniform(0.0, 0.3), lambda: self.learn(peer, term))
 
     def learn(self, peer: LeadingPeer, term: int) -> None:
         if term <= peer.term:
             return
-        peer.term, peer.proposed = term, set()
+        peer.term = term
+        peer.proposed = set()
         peer.leases = self.leases_class(term, self.clock(peer))
         self.propose(peer, LeaderStarted(term, f"leader-{self.peers.index(peer)}"))
 
@@ -163,9 +173,9 @@ class World:
 
     def commit(self, command: Command) -> None:
         self.log.append(command)
-        before = self.truth
+        previous_state = self.truth
         self.truth = apply(self.truth, command, len(self.log))
-        if isinstance(command, NodeFailed) and failed(self.truth) and not failed(before):
+        if isinstance(command, NodeFailed) and failed(self.truth) and not failed(previous_state):
             self.failures += 1
             self.check_failure(command)
         for machine in (self.node, *self.peers):
@@ -184,7 +194,7 @@ class World:
     # ---- the node -----------------------------------------------------------------------------------------------
 
     def restart(self) -> None:
-        """The node starts anew; what the old start did is reverted before it registers."""
+        """Restart the node. The faults of its previous incarnation are reverted before it registers."""
         self.incarnation += 1
         self.lease = self.node_lease_class()
         self.lease.on_applied(self.node.applied, self.clock(self.node))
@@ -198,11 +208,12 @@ class World:
         self.on(self.node, limits.PING_INTERVAL, lambda: self.ping(incarnation))
         record = self.node.state.nodes.get(NODE)
         if record is None or record.incarnation != incarnation:
-            self.append(RegisterNode(NODE, incarnation, "dir", "", ""))  # repeated until it is in the log
+            # The node retries until it sees its registration.
+            self.append(RegisterNode(NODE, incarnation, "dir", "", ""))
         ping = Ping(
             NODE, incarnation, "dir", self.lease.ping(self.clock(self.node)), self.node.applied, self.lease.newest_pong
         )
-        for peer in self.peers:  # to whom it believes to lead: here mostly to both
+        for peer in self.peers:  # A real node pings the presumed leader. This one usually pings both peers.
             if self.rng.random() >= self.unpinged:
                 self.send(peer, lambda peer=peer: self.on_ping(peer, ping))
 
@@ -220,9 +231,11 @@ class World:
 
     def check_failure(self, command: NodeFailed) -> None:
         now = self.clock(self.node)
-        over = self.lease.end + limits.REVERT
-        if command.incarnation == self.incarnation and self.lease.epoch and now < over - LATE:
-            raise Broken(f"{self.now:.2f}: NodeFailed {over - now:.2f} s before the end of the lease and its reversion")
+        reverted_by = self.lease.end + limits.REVERT
+        if command.incarnation == self.incarnation and self.lease.epoch and now < reverted_by - LATE:
+            raise Broken(
+                f"{self.now:.2f}: NodeFailed {reverted_by - now:.2f} s before the end of the lease and its reversion"
+            )
 
     # ---- leaders ------------------------------------------------------------------------------------------------
 
@@ -240,11 +253,12 @@ class World:
                 self.propose(peer, command)
         pings = peer.leases.take_waiting()
         if pings:
-            term, leases = peer.term, peer.leases
+            term = peer.term
+            leases = peer.leases
             self.on(peer, self.rng.uniform(0.001, self.delay), lambda: self.confirm(peer, term, leases, pings))
 
     def confirm(self, peer: LeadingPeer, term: int, leases: LeaderLeases, pings: list[WaitingPing]) -> None:
-        """A majority answers, if it still follows this term; the answer takes its way, and so does the pong."""
+        """Confirm leadership if the term is still current. Both the confirmation and the pongs are delayed."""
         if term != self.term:
             return
         commit_index = len(self.log)
@@ -257,13 +271,15 @@ class World:
 
         self.on(peer, self.rng.uniform(0.001, self.delay), answer)
 
-    # ---- trouble ------------------------------------------------------------------------------------------------
+    # ---- random failures
 
     def trouble(self, until: float) -> None:
+        """Inject a random failure, and schedule the next one, until the time `until`."""
         if self.now >= until:
             return
         self.after(self.rng.expovariate(0.6), lambda: self.trouble(until))
-        kind, rng = self.rng.randrange(8), self.rng
+        kind = self.rng.randrange(8)
+        rng = self.rng
         if kind == 0:
             self.loss = rng.choice((0.0, 0.2, 0.6, 1.0))
         elif kind == 1:
@@ -283,7 +299,9 @@ class World:
             self.calm()
 
     def calm(self) -> None:
-        self.loss, self.delay, self.commit_delay = 0.0, 0.02, 0.01
+        self.loss = 0.0
+        self.delay = 0.02
+        self.commit_delay = 0.01
         for machine in (self.node, *self.peers):
             machine.slow = 0.0
 
@@ -295,17 +313,17 @@ class World:
 
 
 def troubled(seed: int, **classes: type) -> World:
-    """One random schedule: trouble, then peace, in which the node must hold a lease again and count as active."""
-    world = World(seed, **classes)
-    world.run(2.0)
-    world.trouble(40.0)
-    world.run(40.0)
-    world.heal()
-    world.elect()
-    world.run(75.0)
-    record = world.truth.nodes[NODE]
-    if record.status is not NodeStatus.ACTIVE or record.incarnation != world.incarnation:
+    """Simulate random failures followed by a calm period, after which the node must be active with a lease."""
+    simulation = World(seed, **classes)
+    simulation.run(2.0)
+    simulation.trouble(40.0)
+    simulation.run(40.0)
+    simulation.heal()
+    simulation.elect()
+    simulation.run(75.0)
+    record = simulation.truth.nodes[NODE]
+    if record.status is not NodeStatus.ACTIVE or record.incarnation != simulation.incarnation:
         raise Broken(f"the node never came back: {record}")
-    if not world.lease.running(world.clock(world.node)):
+    if not simulation.lease.running(simulation.clock(simulation.node)):
         raise Broken("the node never had a lease again")
-    return world
+    return simulation

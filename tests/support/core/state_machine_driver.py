@@ -1,7 +1,6 @@
-"""A cluster as the decisions see it: the state machine, a leader that plans, nodes that ask, run and report.
+"""Drives the real state machine and planner with simulated nodes, in simulated time.
 
-Time is a number. Everything goes through `ReplicatedState.apply` as encoded commands, and after each of them the
-invariants are checked.
+Every change goes through `ReplicatedState.apply` as an encoded command, and the invariants are checked after each one.
 """
 
 from __future__ import annotations
@@ -42,24 +41,26 @@ from raftchaos.model.statuses import CoordinationMode
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000
-GOOD, BAD, UNKNOWN = (1, 0), (1, 1), (0, 0)
-"""The counts of a reading."""
+GOOD = (1, 0)
+BAD = (1, 1)
+UNKNOWN = (0, 0)
+"""Each of these three constants is the (attempts, failures) pair of one probe sample."""
 CAN = ["latency", "http_error", "reset_peer"]
 
 
 def step(name: str, seconds: float = 10.0, **changes: Any) -> ResolvedStep:
-    """A step that slows the proxy web."""
+    """Return a step that adds latency to the proxy "web"."""
     faults = changes.pop("faults", (ResolvedFault("latency", {"proxy": ["web"], "latencyMs": 100.0}),))
     return ResolvedStep(name, "latency", faults, seconds, **changes)
 
 
 def probe(name: str = "answers", **changes: Any) -> ResolvedProbe:
-    """A probe that one node asks every half second."""
+    """Return a probe that one node runs every half second."""
     return ResolvedProbe(name, "http", {}, {}, interval_seconds=0.5, **changes)
 
 
 def orchestration(mode: str = "parallel", *steps: ResolvedStep, **changes: Any) -> ResolvedOrchestration:
-    """An orchestration of these steps (one by default) on all nodes."""
+    """Return an experiment that runs the given steps, or one default step, on all nodes."""
     values: dict[str, Any] = {
         "name": "test",
         "mode": CoordinationMode(mode),
@@ -74,27 +75,28 @@ def orchestration(mode: str = "parallel", *steps: ResolvedStep, **changes: Any) 
 
 @dataclass
 class SimNode:
-    """What a node knows beside the state."""
+    """The local state and the behavior of a simulated node."""
 
     incarnation: int = 1
     up: bool = True
-    """Whether it talks to anybody."""
+    """Whether the node can reach the cluster."""
     asks: bool = True
+    """Whether the node asks to start planned runs."""
     blind: bool = False
-    """Whether it finds none of the targets."""
+    """Whether the node finds none of the targets."""
     fails: set[int] = field(default_factory=set)
-    """Steps whose fault fails here."""
+    """The steps whose faults cannot be injected on this node."""
     stuck: bool = False
-    """Whether it cannot take faults back."""
+    """Whether the node fails to revert faults."""
     touched: int = 5
     untouched: set[int] = field(default_factory=set)
-    """Steps whose fault touches nothing here."""
+    """The steps whose faults affect nothing on this node."""
     asked: dict[RunId, int] = field(default_factory=dict)
-    """When it last asked for a run and was refused."""
+    """The time, in milliseconds, at which the node last asked to start each run."""
 
 
 class World:
-    """A state machine with a log, a clock, a leader and nodes."""
+    """A state machine with a log, a clock, a leader and simulated nodes."""
 
     def __init__(self, nodes: int = 3, *, proxies: tuple[str, ...] = ("web",), check_all: bool = True) -> None:
         self.machine = ReplicatedState()
@@ -106,13 +108,13 @@ class World:
         self.lines: list[str] = []
         self.services = SteadyStates()
         self.answers: dict[str, tuple[int, int]] = {}
-        """What probes find, by name; GOOD unless it is said here."""
+        """The result of each probe, by name. The default is `PROBE_PASSED`."""
         self.arriving: dict[str, tuple[int, int]] = {}
-        """Requests and connections that come to each proxy of n1 in a second."""
+        """The requests and connections per second that arrive at each proxy of n1."""
         self.machine.events.subscribe(self._note)
         self.do(c.LeaderStarted(1, "n1"))
-        for place in range(nodes):
-            self.add_node(f"n{place + 1}", proxies)
+        for index in range(nodes):
+            self.add_node(f"n{index + 1}", proxies)
 
     @property
     def state(self) -> Any:
@@ -121,7 +123,7 @@ class World:
     # ---- commands
 
     def do(self, command: c.Command, request_id: str = "", by: str = "", way: str = "socket") -> dict[str, Any]:
-        """Append a command, perhaps of a caller with this name, and check that the state is sound."""
+        """Apply a command, check the invariants, and return the result. `by` is the name of the caller."""
         caller = Caller(by, "operator", "", way) if by else None
         entry = Entry(len(self.log) + 1, self.term, request_id, self.now_ms, c.encode(command, caller))
         self.log.append(entry)
@@ -132,7 +134,7 @@ class World:
         return result
 
     def must(self, command: c.Command) -> dict[str, Any]:
-        """Append a command that is not refused."""
+        """Apply a command, and assert that it is accepted."""
         result = self.do(command)
         assert result["ok"], result
         return result
@@ -143,7 +145,7 @@ class World:
         self.must(self.registration(name, proxies=list(proxies), labels=labels))
 
     def registration(self, name: str, **changes: Any) -> c.RegisterNode:
-        """What a node sends when it starts."""
+        """Return the command that a node sends when it starts."""
         node = self.nodes.get(name, SimNode())
         values: dict[str, Any] = {
             "name": name,
@@ -157,72 +159,73 @@ class World:
         return c.RegisterNode(**{**values, **changes})
 
     def restart(self, name: str) -> None:
-        """The peer is started again, after a kill at any moment."""
+        """Restart a node as if it had been killed."""
         node = self.nodes[name]
         node.incarnation += 1
-        node.up, node.stuck = True, False
+        node.up = True
+        node.stuck = False
         self.must(self.registration(name))
 
     def fail(self, name: str) -> None:
-        """The node is cut off, and the leader has seen it for long enough."""
+        """Disconnect a node, and record that the leader has declared it failed."""
         self.nodes[name].up = False
         self.must(c.NodeFailed(self.term, name, self.nodes[name].incarnation))
 
     def back(self, name: str) -> None:
-        """The cut is over."""
+        """Reconnect a node, and record that it is active again."""
         self.nodes[name].up = True
         self.must(c.NodeActive(self.term, name, self.nodes[name].incarnation))
 
     def submit(self, task: str, document: ResolvedOrchestration) -> dict[str, Any]:
-        """Submit an orchestration."""
+        """Submit an experiment, and return the result."""
         return self.do(c.SubmitTask(task, document), f"task:{task}")
 
     def accept(self, task: str, document: ResolvedOrchestration) -> None:
-        """Submit an orchestration that is accepted."""
+        """Submit an experiment, and assert that it is accepted."""
         result = self.submit(task, document)
         assert result["ok"], result
 
     def start(self, run: Run | RunId | str, name: str) -> dict[str, Any]:
-        """A node asks for a run."""
-        found = run if isinstance(run, Run) else self.run(str(run))
-        step_of = self.state.tasks[found.id.task].orchestration.steps[found.id.step]
-        named = [proxy for fault in step_of.faults for proxy in fault.parameters.get("proxy", ())]
-        targets = [f"proxy:{proxy}" for proxy in named or self.state.nodes[name].proxies]
+        """Ask to start a run on the node `name`, and return the result."""
+        record = run if isinstance(run, Run) else self.run(str(run))
+        run_step = self.state.tasks[record.id.task].orchestration.steps[record.id.step]
+        named_proxies = [proxy for fault in run_step.faults for proxy in fault.parameters.get("proxy", ())]
+        targets = [f"proxy:{proxy}" for proxy in named_proxies or self.state.nodes[name].proxies]
         node = self.nodes[name]
-        return self.do(c.StartRun(str(found.id), name, node.incarnation, f"dir-{name}", [] if node.blind else targets))
+        return self.do(c.StartRun(str(record.id), name, node.incarnation, f"dir-{name}", [] if node.blind else targets))
 
     def run(self, text: str) -> Run:
-        """A run of an unfinished task."""
+        """Return the run with the given ID. Its task must be unfinished."""
         return self.state.runs[RunId.parse(text)]
 
     def result(self, task: str) -> FinishedTask:
-        """A finished task."""
+        """Return the summary of a finished task."""
         return load(self.state.finished[task])
 
     # ---- time
 
     def plan(self) -> int:
-        """The leader plans once; returns how many commands it proposed, all of which must be acceptable."""
+        """Run the planner once, assert that its commands are accepted, and return their number."""
         self.services.look(self.now_ms, self.state)
-        found = plan(self.state, self.now_ms, self.services)
-        assert found == plan(self.state, self.now_ms, self.services)
-        for command in found:
+        planned_commands = plan(self.state, self.now_ms, self.services)
+        assert planned_commands == plan(self.state, self.now_ms, self.services)
+        for command in planned_commands:
             self.must(command)
-        return len(found)
+        return len(planned_commands)
 
     def observe(self) -> None:
-        """The nodes ask the probes that fall to them, and tell the leader."""
-        for key, task in self.state.tasks.items():
-            for place, probe in enumerate(task.orchestration.steady_state):
+        """Send the leader one sample of each probe and assertion from the responsible nodes."""
+        for task_id, task in self.state.tasks.items():
+            for index, probe in enumerate(task.orchestration.steady_state):
                 for name in askers(probe.asked_by, task, self.state.nodes):
                     if self.nodes[name].up:
                         counts = self.answers.get(probe.name, GOOD)
-                        reading = Reading(self.now_ms, (counts,), {BAD: STATUS_503, UNKNOWN: RESOLVER_DOWN}.get(counts))
-                        self.services.hear(self.now_ms, self.state, name, [Sent(key, ProbeSource(place), reading)])
-            for place, one in enumerate(task.orchestration.assertions):
-                if one.of in self.arriving and not self.now_ms % 1000:
-                    reading = Reading(self.now_ms - 1000, (self.arriving[one.of],))
-                    self.services.hear(self.now_ms, self.state, "n1", [Sent(key, AssertionSource(place), reading)])
+                        sample = Reading(self.now_ms, (counts,), {BAD: STATUS_503, UNKNOWN: RESOLVER_DOWN}.get(counts))
+                        self.services.hear(self.now_ms, self.state, name, [Sent(task_id, ProbeSource(index), sample)])
+            for index, assertion in enumerate(task.orchestration.assertions):
+                if assertion.of in self.arriving and not self.now_ms % 1000:
+                    sample = Reading(self.now_ms - 1000, (self.arriving[assertion.of],))
+                    self.services.hear(self.now_ms, self.state, "n1", [Sent(task_id, AssertionSource(index), sample)])
 
     def tell(
         self,
@@ -236,14 +239,14 @@ class World:
         kept: int = 0,
         waiting: Waiting | None = None,
     ) -> Sent:
-        """A node tells the leader of a second of traffic; 0 for `at_ms` stands for now."""
+        """Send the leader one second of traffic from a node. If `at_ms` is 0, the current time is used."""
         counts = ((requests, failed), (kept, 0)) if source == ClientTrafficSource() else ((requests, failed),)
-        sent = Sent(task, source, Reading(at_ms or self.now_ms, counts, waiting=waiting or Waiting()))
-        self.services.hear(self.now_ms, self.state, node, [sent])
-        return sent
+        sample = Sent(task, source, Reading(at_ms or self.now_ms, counts, waiting=waiting or Waiting()))
+        self.services.hear(self.now_ms, self.state, node, [sample])
+        return sample
 
     def settle(self) -> None:
-        """Plan and let the nodes act until nothing more happens at this instant."""
+        """Run the planner and the nodes until nothing changes, without advancing time."""
         for _ in range(100):
             before = self.state
             planned = self.plan()
@@ -253,7 +256,7 @@ class World:
         raise AssertionError("it never settles")
 
     def pass_time(self, seconds: float, tick: float = 0.5) -> None:
-        """Let time pass, in ticks."""
+        """Advance time in steps of `tick` seconds."""
         end = self.now_ms + int(seconds * 1000)
         self.settle()
         while self.now_ms < end:
@@ -262,14 +265,14 @@ class World:
             self.settle()
 
     def until(self, reached: Callable[[], bool], seconds: float = 100.0) -> None:
-        """Let time pass until something is so."""
+        """Advance time until a condition holds, and fail after `seconds`."""
         end = self.now_ms + int(seconds * 1000)
         while not reached():
             assert self.now_ms < end, f"never reached: {self.lines}"
             self.pass_time(0.5)
 
     def finish(self, task: str, seconds: float = 700.0) -> FinishedTask:
-        """Let time pass until a task has ended."""
+        """Advance time until a task has ended, and return its summary."""
         end = self.now_ms + int(seconds * 1000)
         self.settle()
         while task in self.state.tasks:
@@ -280,7 +283,7 @@ class World:
         return self.result(task)
 
     def _act(self, name: str) -> bool:
-        """A node does what an agent does; returns whether it proposed something that changed the state."""
+        """Act as the agent of a node, and return whether that changed the state."""
         node = self.nodes[name]
         if not node.up or name not in self.state.nodes:
             return False
@@ -325,16 +328,16 @@ class World:
         return False
 
     def _note(self, event: Any) -> None:
-        """One line for each change of a run or task: the time-line that tests read."""
+        """Add a line to the timeline for each status change of a run or task."""
         seconds = (event.wall_ms - START_MS) / 1000
         if event.run:
-            short = event.run.split("/", 1)[1]
-            why = f" ({event.data['reason']})" if event.data["reason"] else ""
-            self.lines.append(f"{seconds:5.1f} {short} {event.data['to']} {event.node}{why}")
+            short_id = event.run.split("/", 1)[1]
+            reason = f" ({event.data['reason']})" if event.data["reason"] else ""
+            self.lines.append(f"{seconds:5.1f} {short_id} {event.data['to']} {event.node}{reason}")
         elif event.task and "to" in event.data:
             verdict = f" {event.data['verdict']}" if "verdict" in event.data else ""
             self.lines.append(f"{seconds:5.1f} task {event.data['to']}{verdict}")
 
     def timeline(self, *statuses: str) -> list[str]:
-        """The lines, or those of these statuses only."""
+        """Return the lines of the timeline, optionally only those with the given statuses."""
         return [line for line in self.lines if not statuses or line.split()[2] in statuses]

@@ -1,8 +1,8 @@
-"""What a dashboard has to keep: the rules of Grafana's dashboard-linter, and ours.
+"""Lint rules for dashboards: those of Grafana's dashboard-linter, and some of our own.
 
-Each rule takes the dashboard's JSON and says what is wrong, a sentence for each finding. The rules of the linter bear
-its names (https://github.com/grafana/dashboard-linter/tree/main/docs/rules); the two for LogQL are about queries that
-no dashboard here may have, so they are one: there is no target but PromQL.
+Each rule takes a dashboard's JSON and yields one sentence per violation. The rules from the linter keep their names
+(https://github.com/grafana/dashboard-linter/tree/main/docs/rules). Its two LogQL rules are covered by `target_promql`,
+because these dashboards may only use PromQL.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ UNITS: Final = {
     "dateTimeFromNow",
     "bool",
 }
-"""Those of Grafana (`@grafana/data`, valueFormats/categories.ts) that the dashboards may use."""
+"""The Grafana units (`@grafana/data`, valueFormats/categories.ts) that the dashboards may use."""
 
 ALL_VALUES: Final = ".+"
 
 
 def panels(document: Document) -> Iterator[Document]:
-    """Every panel with queries, those in closed rows too."""
+    """Yield every panel that is not a row, including those in collapsed rows."""
     for panel in document["panels"]:
         if panel["type"] == "row":
             yield from panel["panels"]
@@ -47,14 +47,14 @@ def panels(document: Document) -> Iterator[Document]:
 
 
 def targets(document: Document) -> Iterator[tuple[str, Document]]:
-    """Title of the panel, and query."""
+    """Yield each query with the title of its panel."""
     for panel in panels(document):
         for target in panel["targets"]:
             yield panel["title"], target
 
 
 def expressions(document: Document) -> Iterator[tuple[str, str]]:
-    """Where it stands, and PromQL: of panels, annotations and variables."""
+    """Yield the location and the PromQL text of each query in panels, annotations and variables."""
     for title, target in targets(document):
         yield title, target["expr"]
     for annotation in document["annotations"]["list"]:
@@ -64,43 +64,47 @@ def expressions(document: Document) -> Iterator[tuple[str, str]]:
 
 
 def variable_selector(variable: Document) -> str:
-    """The series of `label_values(SERIES, LABEL)`."""
+    """Return the SERIES part of a variable's query `label_values(SERIES, LABEL)`."""
     query = variable["query"]
     text = query["query"] if isinstance(query, dict) else query
     return str(text).removeprefix("label_values(").rpartition(",")[0]
 
 
 def template_datasource(document: Document) -> Iterator[str]:
-    """A variable chooses the data source."""
-    found = [variable for variable in document["templating"]["list"] if variable["type"] == "datasource"]
-    if [(one["name"], one["label"], one["query"]) for one in found] != [("datasource", "Data source", "prometheus")]:
-        yield f"there is no data source variable `datasource` labelled `Data source`: {found}"
+    """Require a variable that selects the data source."""
+    sources = [variable for variable in document["templating"]["list"] if variable["type"] == "datasource"]
+    if [(source["name"], source["label"], source["query"]) for source in sources] != [
+        ("datasource", "Data source", "prometheus")
+    ]:
+        yield f"there is no data source variable `datasource` labelled `Data source`: {sources}"
 
 
 def template_job(document: Document) -> Iterator[str]:
-    """A variable chooses the jobs."""
+    """Require a variable that selects the jobs."""
     yield from _template(document, "job")
 
 
 def template_instance(document: Document) -> Iterator[str]:
-    """A variable chooses the peers."""
+    """Require a variable that selects the peers."""
     yield from _template(document, "instance")
 
 
 def template_label_promql(document: Document) -> Iterator[str]:
-    """The query of a variable is a selector that parses."""
+    """Require the query of each variable to be a valid selector."""
     for variable in _queried(document):
         if not isinstance(parsed(variable_selector(variable)), promql_parser.VectorSelector):
             yield f"variable {variable['name']} asks for no series"
 
 
 def template_on_time_change_reload(document: Document) -> Iterator[str]:
-    """Variables follow the shown time."""
-    yield from (f"variable {one['name']} is not reloaded" for one in _queried(document) if one["refresh"] != 2)
+    """Require variables to be reloaded when the time range changes."""
+    yield from (
+        f"variable {variable['name']} is not reloaded" for variable in _queried(document) if variable["refresh"] != 2
+    )
 
 
 def panel_datasource(document: Document) -> Iterator[str]:
-    """All ask the chosen data source."""
+    """Require panels and their queries to use the selected data source."""
     for panel in panels(document):
         sources = [panel["datasource"], *(target["datasource"] for target in panel["targets"])]
         if any(source["uid"] != "$datasource" for source in sources):
@@ -108,14 +112,14 @@ def panel_datasource(document: Document) -> Iterator[str]:
 
 
 def panel_title_description(document: Document) -> Iterator[str]:
-    """A title, and the question that the panel answers."""
+    """Require each panel to have a title, and a description that ends with the question it answers."""
     for panel in panels(document):
         if not panel["title"] or not panel["description"].rstrip().endswith("?"):
             yield f"{panel['title'] or panel['id']} does not say what it answers"
 
 
 def panel_units(document: Document) -> Iterator[str]:
-    """A unit that Grafana knows."""
+    """Require each panel to have a unit that Grafana knows."""
     for panel in panels(document):
         unit = panel["fieldConfig"]["defaults"].get("unit")
         if unit not in UNITS:
@@ -123,12 +127,12 @@ def panel_units(document: Document) -> Iterator[str]:
 
 
 def panel_no_targets(document: Document) -> Iterator[str]:
-    """It asks something."""
+    """Require each panel to have a query."""
     yield from (f"{panel['title']} asks nothing" for panel in panels(document) if not panel["targets"])
 
 
 def target_promql(document: Document) -> Iterator[str]:
-    """Expressions parse."""
+    """Require every expression to be valid PromQL."""
     for title, text in expressions(document):
         try:
             parsed(text)
@@ -137,7 +141,7 @@ def target_promql(document: Document) -> Iterator[str]:
 
 
 def target_rate_interval(document: Document) -> Iterator[str]:
-    """The window of a rate is Grafana's."""
+    """Require rates to use `$__rate_interval` as their window."""
     for title, text in expressions(document):
         for name, call in calls_of(text, {"rate", "irate"}):
             if "[$__rate_interval]" not in text or promql_parser.display_duration(call.args[0].range) != "7m":
@@ -145,62 +149,64 @@ def target_rate_interval(document: Document) -> Iterator[str]:
 
 
 def target_job(document: Document) -> Iterator[str]:
-    """The variable job filters every series."""
+    """Require every selector to be filtered by the `job` variable."""
     yield from _unfiltered(document, "job")
 
 
 def target_instance(document: Document) -> Iterator[str]:
-    """The variable instance filters every series, but of the query that fills it."""
+    """Require every selector to be filtered by the `instance` variable, except in variable queries."""
     yield from _unfiltered(document, "instance")
 
 
 def target_counter_agg(document: Document) -> Iterator[str]:
-    """A counter stands in rate, irate or increase only."""
+    """Require counters to appear only inside `rate`, `irate` or `increase`."""
     for title, text in expressions(document):
-        counted = [call.args[0].vector_selector for _, call in calls_of(text, {"rate", "irate", "increase"})]
-        inside = Counter(str(selector) for selector in counted)
+        aggregated = [call.args[0].vector_selector for _, call in calls_of(text, {"rate", "irate", "increase"})]
+        aggregated_counts = Counter(str(selector) for selector in aggregated)
         for selector in selectors(text):
             if selector.name.endswith(("_total", "_count", "_sum", "_bucket")):
-                inside[str(selector)] -= 1
-                if inside[str(selector)] < 0:
+                aggregated_counts[str(selector)] -= 1
+                if aggregated_counts[str(selector)] < 0:
                     yield f"{title}: {selector.name} is not counted by rate or increase"
 
 
 def uneditable(document: Document) -> Iterator[str]:
-    """What stands in the repository is not changed in Grafana."""
+    """Require the dashboard to be read-only in Grafana, because the repository is its source."""
     if document["editable"]:
         yield "it can be edited"
 
 
 def unique_numbers(document: Document) -> Iterator[str]:
-    """No panel has the number of another, no query the letter of another."""
+    """Require unique panel IDs, and unique query IDs within each panel."""
     numbers = Counter(panel["id"] for panel in (*document["panels"], *panels(document)) if panel["type"] != "row")
     rows = Counter(panel["id"] for panel in document["panels"] if panel["type"] == "row")
-    ours = Counter(panel["id"] for panel in panels(document)) + rows
-    yield from (f"{count} panels have the number {number}" for number, count in ours.items() if count > 1 and numbers)
+    id_counts = Counter(panel["id"] for panel in panels(document)) + rows
+    yield from (
+        f"{count} panels have the number {number}" for number, count in id_counts.items() if count > 1 and numbers
+    )
     for panel in panels(document):
-        letters = [target["refId"] for target in panel["targets"]]
-        if len(set(letters)) != len(letters):
+        query_ids = [target["refId"] for target in panel["targets"]]
+        if len(set(query_ids)) != len(query_ids):
             yield f"{panel['title']} has two queries of one letter"
 
 
 def no_overlaps(document: Document) -> Iterator[str]:
-    """Every panel has its place to itself, within 24 columns."""
-    taken: dict[tuple[int, int], str] = {}
+    """Require panels to fit into 24 columns without overlapping."""
+    titles_by_cell: dict[tuple[int, int], str] = {}
     for panel in panels(document):
-        place = panel["gridPos"]
-        if place["x"] + place["w"] > 24:
+        position = panel["gridPos"]
+        if position["x"] + position["w"] > 24:
             yield f"{panel['title']} is too wide"
-        for column in range(place["x"], place["x"] + place["w"]):
-            for line in range(place["y"], place["y"] + place["h"]):
-                if (column, line) in taken:
-                    yield f"{panel['title']} lies on {taken[column, line]}"
+        for column in range(position["x"], position["x"] + position["w"]):
+            for line in range(position["y"], position["y"] + position["h"]):
+                if (column, line) in titles_by_cell:
+                    yield f"{panel['title']} lies on {titles_by_cell[column, line]}"
                     return
-                taken[column, line] = panel["title"]
+                titles_by_cell[column, line] = panel["title"]
 
 
 def no_holes(document: Document) -> Iterator[str]:
-    """Panels that stand side by side fill the width."""
+    """Require adjacent panels to fill the whole width."""
     widths: Counter[int] = Counter()
     for panel in panels(document):
         widths[panel["gridPos"]["y"]] += panel["gridPos"]["w"]
@@ -208,26 +214,26 @@ def no_holes(document: Document) -> Iterator[str]:
 
 
 def links_resolve(document: Document) -> Iterator[str]:
-    """To each of the other dashboards, and to a runbook that exists."""
+    """Require a link to each of the other dashboards."""
     others = {f"/d/{name}" for name in DASHBOARDS} - {f"/d/{document['uid']}"}
     missing = others - {link["url"] for link in document["links"]}
     yield from (f"no link to {link}" for link in missing)
 
 
 def no_question_twice(document: Document) -> Iterator[str]:
-    """No two panels have the same expression."""
-    asked: dict[str, str] = {}
+    """Forbid two panels with the same expression."""
+    titles_by_expression: dict[str, str] = {}
     for panel in panels(document):
         for text in {target["expr"] for target in panel["targets"]}:
-            if text in asked:
-                yield f"{panel['title']} asks what {asked[text]} asks"
-            asked[text] = panel["title"]
+            if text in titles_by_expression:
+                yield f"{panel['title']} asks what {titles_by_expression[text]} asks"
+            titles_by_expression[text] = panel["title"]
 
 
 def legends(document: Document) -> Iterator[str]:
-    """Lines say which is which."""
+    """Require time series to have a legend with named lines, and every panel to have thresholds."""
     for panel in panels(document):
-        if panel["type"] == "timeseries" and any(one["legendFormat"] == "__auto" for one in panel["targets"]):
+        if panel["type"] == "timeseries" and any(target["legendFormat"] == "__auto" for target in panel["targets"]):
             yield f"{panel['title']} has a line without a name"
         if panel["type"] == "timeseries" and not panel["options"]["legend"]["showLegend"]:
             yield f"{panel['title']} has no legend"
@@ -236,28 +242,33 @@ def legends(document: Document) -> Iterator[str]:
 
 
 def numbers_are_of_now(document: Document) -> Iterator[str]:
-    """A number asks for the newest value: over time, the last one that there was would be shown as if it held."""
+    """Require stat panels to use instant queries. A range query would show a stale value as current."""
     for panel in panels(document):
         if panel["type"] == "stat" and not all(target["instant"] for target in panel["targets"]):
             yield f"{panel['title']} shows what was"
 
 
 def emptiness_is_told(document: Document) -> Iterator[str]:
-    """Where there is nothing to show, a panel says so in words of its own; a number in grey, not as if it were good."""
+    """Require each panel to have its own text for missing data.
+
+    A stat panel must show that text in a neutral color, so that it does not look healthy.
+    """
     for panel in panels(document):
         defaults = panel["fieldConfig"]["defaults"]
-        special = [one["options"] for one in defaults.get("mappings", ()) if one["type"] == "special"]
+        special_mappings = [
+            mapping["options"] for mapping in defaults.get("mappings", ()) if mapping["type"] == "special"
+        ]
         if not defaults.get("noValue"):
             yield f"{panel['title']} does not say that it is empty"
-        if panel["type"] == "stat" and [one["result"]["color"] for one in special] != ["text"]:
+        if panel["type"] == "stat" and [mapping["result"]["color"] for mapping in special_mappings] != ["text"]:
             yield f"{panel['title']} has a colour without a value"
 
 
 def marks_have_names(document: Document) -> Iterator[str]:
-    """Annotations say what they mark, and see what is shorter than the minute that Grafana takes otherwise."""
-    for one in document["annotations"]["list"]:
-        if "{{" not in one.get("titleFormat", "") or "step" not in one:
-            yield f"the marks of {one['name']} have no names or no step"
+    """Require annotations to have a title and a step. Grafana's default step of a minute misses short events."""
+    for annotation in document["annotations"]["list"]:
+        if "{{" not in annotation.get("titleFormat", "") or "step" not in annotation:
+            yield f"the marks of {annotation['name']} have no names or no step"
 
 
 RULES: Final[tuple[Rule, ...]] = (
@@ -293,12 +304,14 @@ def _queried(document: Document) -> list[Document]:
 
 
 def _template(document: Document, name: str) -> Iterator[str]:
-    found = [variable for variable in _queried(document) if variable["name"] == name]
-    wanted = {"label": name.title(), "multi": True, "includeAll": True, "allValue": ALL_VALUES}
-    if len(found) != 1:
+    variables = [variable for variable in _queried(document) if variable["name"] == name]
+    expected = {"label": name.title(), "multi": True, "includeAll": True, "allValue": ALL_VALUES}
+    if len(variables) != 1:
         yield f"there is no variable {name} that is a query"
-    elif {key: found[0].get(key) for key in wanted} != wanted or found[0]["datasource"]["uid"] != "$datasource":
-        yield f"the variable {name} is not {wanted}"
+    elif {key: variables[0].get(key) for key in expected} != expected or variables[0]["datasource"][
+        "uid"
+    ] != "$datasource":
+        yield f"the variable {name} is not {expected}"
 
 
 def _unfiltered(document: Document, label: str) -> Iterator[str]:
@@ -306,6 +319,6 @@ def _unfiltered(document: Document, label: str) -> Iterator[str]:
         if title in (f"variable {label}", "variable job"):
             continue
         for selector in selectors(text):
-            matched = [(one.name, one.op, one.value) for one in selector.matchers.matchers]
-            if (label, promql_parser.MatchOp.Re, f"${label}") not in matched:
+            matchers = [(matcher.name, matcher.op, matcher.value) for matcher in selector.matchers.matchers]
+            if (label, promql_parser.MatchOp.Re, f"${label}") not in matchers:
                 yield f"{title}: {selector.name} is not filtered by {label}"

@@ -1,4 +1,4 @@
-"""PromQL of a dashboard, as its parser sees it."""
+"""Parses and inspects the PromQL expressions of dashboards."""
 
 from __future__ import annotations
 
@@ -8,39 +8,43 @@ from typing import Any
 import promql_parser
 
 VARIABLES: Mapping[str, str] = {"$__rate_interval": "7m", "$__range": "1h", "$__interval": "1m"}
-"""What stands for Grafana's times while an expression is looked at."""
+"""The durations that replace Grafana's time variables before an expression is parsed."""
 
 
 def expanded(text: str, values: Mapping[str, str] = VARIABLES) -> str:
-    """The expression with its times; the variables in matchers are strings, and stay."""
+    """Replace the time variables in an expression. Variables in matchers are valid strings and remain."""
     for name, value in values.items():
         text = text.replace(name, value)
     return text
 
 
 def parsed(text: str) -> Any:
-    """The tree of an expression. Raises ValueError."""
+    """Return the syntax tree of an expression.
+
+    Raises:
+        ValueError: The expression is not valid PromQL.
+    """
     return promql_parser.parse(expanded(text))
 
 
 def nodes(expression: Any) -> Iterator[Any]:
-    """Every node of a tree, itself first."""
+    """Yield every node of a syntax tree in preorder."""
     yield expression
-    for part in ("lhs", "rhs", "expr", "param", "vector_selector"):
-        inner = getattr(expression, part, None)
-        if isinstance(inner, promql_parser.Expr):
-            yield from nodes(inner)
+    for attribute in ("lhs", "rhs", "expr", "param", "vector_selector"):
+        child = getattr(expression, attribute, None)
+        if isinstance(child, promql_parser.Expr):
+            yield from nodes(child)
     for argument in getattr(expression, "args", None) or ():
         yield from nodes(argument)
 
 
 def selectors(text: str) -> list[Any]:
-    """The series that an expression names."""
+    """Return the vector selectors of an expression."""
     return [node for node in nodes(parsed(text)) if isinstance(node, promql_parser.VectorSelector)]
 
 
 def calls_of(text: str, functions: set[str]) -> Iterator[tuple[str, Any]]:
-    """The calls of these functions."""
+    """Yield the name and the node of each call to one of the given functions."""
     for node in nodes(parsed(text)):
         if isinstance(node, promql_parser.Call) and node.func.name in functions:
             yield node.func.name, node

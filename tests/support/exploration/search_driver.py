@@ -1,4 +1,7 @@
-"""A search, its nodes and a simulated service, in simulated time: four reports and deals a second."""
+"""Runs a search against simulated nodes and a simulated service, in simulated time.
+
+Four times per second, each node sends a trial report and receives an assignment.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ TICK_MS = 250
 
 
 class Answer(NamedTuple):
-    """What a service does with one request."""
+    """The outcome of one request to a service."""
 
     result: Result
     took_ms: float
@@ -29,16 +32,20 @@ class Answer(NamedTuple):
 
 
 class Service(Protocol):
+    """A simulated service under test."""
+
     rates: Mapping[str, float]
-    """Requests a second of each endpoint."""
+    """The requests per second of each endpoint."""
 
     def answer(self, endpoint: str, faults: Faults) -> Answer: ...
 
     def noise(self, endpoint: str, now_ms: int) -> float:
-        """The share of requests that fail now without any fault."""
+        """Return the share of requests that fail at this time without any fault."""
 
 
 class Searching(Protocol):
+    """The leader's side of a search: it receives trial reports and returns assignments."""
+
     def hear(self, now_ms: float, node: str, seen: Seen) -> None: ...
 
     def deal(self, now_ms: float, node: str) -> Deal: ...
@@ -46,6 +53,8 @@ class Searching(Protocol):
 
 @dataclass
 class _Node:
+    """A node's current assignment, and its observations since the last trial report."""
+
     entry: bool
     deal: Deal = field(default_factory=Deal)
     dealt_ms: int = 0
@@ -58,14 +67,20 @@ class _Node:
     met: Counter[int] = field(default_factory=Counter)
 
     def take(self, deal: Deal, now_ms: int) -> None:
-        self.unused += [ticket.number for _, tickets in self.hands.values() for ticket in tickets]
-        self.deal, self.dealt_ms = deal, now_ms
+        self.unused += [trial.number for _, trials in self.hands.values() for trial in trials]
+        self.deal = deal
+        self.dealt_ms = now_ms
         self.hands = {hand.endpoint: (hand.share, list(reversed(hand.tickets))) for hand in deal.hands}
 
 
 class Stage:
-    """`entries` nodes have the entry. The other proxies are at the first of them, or, if `apart`, at one more node.
-    A share of `loss` of the reports is lost, and of the deals. `passes`: the share of calls to a proxy with the header.
+    """A search with its nodes and the service under test.
+
+    Args:
+        entries: The number of nodes that have the entry proxy.
+        apart: Whether the other proxies are on an additional node instead of the first one.
+        loss: The share of trial reports, and of assignments, that is lost.
+        passes: For each proxy, the share of calls that carry the trial token.
     """
 
     def __init__(
@@ -80,20 +95,24 @@ class Stage:
         passes: Mapping[str, float] | None = None,
         search: Searching | None = None,
     ) -> None:
-        self.exploration, self.service, self._seed = exploration, service, seed
+        self.exploration = exploration
+        self.service = service
+        self._seed = seed
         self.search = search or Search(exploration, seed, 1, None)
         self.now_ms = self.harmed = self.participants = self.requests = 0
         self.dealt: Callable[[Faults], None] = lambda faults: None
-        """Is called for each ticket with faults."""
+        """A callback for each assigned trial that has faults."""
         self.changes: Callable[[int, int], int] = lambda fault, requests: requests
-        """How many of the requests that met a fault it has changed."""
+        """A function that returns how many of the requests that reached a fault were changed by it."""
         self.turn_ms: Counter[int] = Counter()
-        self._term, self._loss, self._passes = 1, loss, passes or {}
+        self._term = 1
+        self._loss = loss
+        self._passes = passes or {}
         self._random = Random(seed)
-        self._nodes = {f"n{place}": _Node(place < entries) for place in range(entries + apart)}
+        self._nodes = {f"n{index}": _Node(index < entries) for index in range(entries + apart)}
         self._behind = self._nodes[f"n{entries if apart else 0}"]
         self._entries = entries
-        self._opaque = {one.proxy for one in exploration.candidates if one.everybody}
+        self._opaque = {candidate.proxy for candidate in exploration.candidates if candidate.everybody}
         self._ends: list[tuple[float, int, _Node, Ended]] = []
         self._order = count()
 
@@ -102,17 +121,17 @@ class Stage:
         return self.search.findings()
 
     def elect(self, known: Findings) -> None:
-        """A new leader continues from what the log has."""
+        """Replace the leader with one that resumes from the findings in the log."""
         self._term += 1
         self.search = Search(self.exploration, self._seed, self._term, unpack(pack(known), Findings))
 
     def finish(self, seconds: float, every: float = 2.0) -> Findings:
-        """Run until the search ends, or for this long."""
+        """Run until the search ends or `seconds` have passed, and return the findings."""
         until_ms = self.now_ms + 1000 * seconds
         while self.now_ms < until_ms:
             self.run(every)
-            if (found := self.findings()).ending:
-                return found
+            if (findings := self.findings()).ending:
+                return findings
         return self.findings()
 
     def run(self, seconds: float) -> None:
@@ -131,66 +150,74 @@ class Stage:
             while self._ends and self._ends[0][0] <= self.now_ms:
                 _, _, node, ended = heappop(self._ends)
                 node.ended.append(ended)
-            for place, (name, node) in enumerate(self._nodes.items()):
-                self._report(name, node, self.now_ms + 60 * place)
+            for index, (name, node) in enumerate(self._nodes.items()):
+                self._report(name, node, self.now_ms + 60 * index)
 
     def _some(self, expected: float) -> int:
+        """Round a number up or down at random, so that its expected value is preserved."""
         return int(expected + self._random.random())
 
     def _serve(self, node: _Node, endpoint: str, expected: float, noise: float) -> None:
-        random, turn = self._random, self._behind.deal.turn
-        everybody = () if turn is None else (turn,)
-        share, tickets = node.hands.get(endpoint, (0.0, []))
+        random = self._random
+        global_fault = self._behind.deal.turn
+        global_faults = () if global_fault is None else (global_fault,)
+        share, trials = node.hands.get(endpoint, (0.0, []))
         requests = self._some(expected * random.uniform(0.6, 1.4))
-        chosen = min(len(tickets), sum(random.random() < share for _ in range(requests)))
+        participant_count = min(len(trials), sum(random.random() < share for _ in range(requests)))
         self.requests += requests
-        self.participants += chosen
-        for start in sorted(random.random() for _ in range(chosen)):
-            ticket = tickets.pop()
-            lost = {proxy for proxy, passed in self._passes.items() if random.random() >= passed}
-            obeyed = (one for one in ticket.faults if self.exploration.candidates[one].proxy not in lost)
-            faults = tuple(sorted((*obeyed, *everybody)))
+        self.participants += participant_count
+        for start in sorted(random.random() for _ in range(participant_count)):
+            trial = trials.pop()
+            proxies_without_token = {
+                proxy for proxy, pass_share in self._passes.items() if random.random() >= pass_share
+            }
+            applied_faults = (
+                fault for fault in trial.faults if self.exploration.candidates[fault].proxy not in proxies_without_token
+            )
+            faults = tuple(sorted((*applied_faults, *global_faults)))
             result, took_ms, calls, form = self.service.answer(endpoint, faults)
-            self._behind.met.update(one for one in faults if self.exploration.candidates[one].proxy in calls)
+            self._behind.met.update(fault for fault in faults if self.exploration.candidates[fault].proxy in calls)
             self.harmed += result in (Result.FAILED, Result.LATE)
             if result is Result.SERVED and random.random() < noise:
                 result = Result.FAILED
-            for proxy, times in calls.items():
-                self._behind.requests[proxy] += times
-                if proxy not in lost and proxy not in self._opaque:
-                    self._behind.tickets[proxy] += [ticket.number] * times
+            for proxy, call_count in calls.items():
+                self._behind.requests[proxy] += call_count
+                if proxy not in proxies_without_token and proxy not in self._opaque:
+                    self._behind.tickets[proxy] += [trial.number] * call_count
             end_ms = self.now_ms + start * TICK_MS + took_ms
-            heappush(self._ends, (end_ms, next(self._order), node, Ended(ticket.number, result, took_ms, form)))
-        if others := requests - chosen:
-            # one of them stands for all
-            result, _, calls, _ = self.service.answer(endpoint, everybody)
+            heappush(self._ends, (end_ms, next(self._order), node, Ended(trial.number, result, took_ms, form)))
+        if other_count := requests - participant_count:
+            # One simulated request represents all requests that are not participants.
+            result, _, calls, _ = self.service.answer(endpoint, global_faults)
             broken = result in (Result.FAILED, Result.LATE)
-            self.harmed += others * broken
-            node.others[endpoint][0] += others
-            node.others[endpoint][1] += others if broken else min(others, self._some(others * noise))
-            for proxy, times in calls.items():
-                self._behind.requests[proxy] += times * others
+            self.harmed += other_count * broken
+            node.others[endpoint][0] += other_count
+            node.others[endpoint][1] += other_count if broken else min(other_count, self._some(other_count * noise))
+            for proxy, call_count in calls.items():
+                self._behind.requests[proxy] += call_count * other_count
 
     def _report(self, name: str, node: _Node, now_ms: int) -> None:
         proxies = tuple(
-            AtProxy(proxy, 0, 0, times, ())
+            AtProxy(proxy, 0, 0, call_count, ())
             if proxy in self._opaque
-            else AtProxy(proxy, times, 0, 0, tuple(node.tickets.get(proxy, ())))
-            for proxy, times in node.requests.items()
+            else AtProxy(proxy, call_count, 0, 0, tuple(node.tickets.get(proxy, ())))
+            for proxy, call_count in node.requests.items()
         )
         endpoints = tuple(AtEndpoint(endpoint, *counts) for endpoint, counts in node.others.items())
-        injected = tuple(Injected(fault, self.changes(fault, times), times) for fault, times in node.met.items())
-        open_from = min((ended.ticket for _, _, at, ended in self._ends if at is node), default=INTEGER)
-        seen = Seen(tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.deal.turn, open_from)
-        for part in (node.ended, node.unused, node.others, node.requests, node.tickets, node.met):
-            part.clear()
+        injected = tuple(
+            Injected(fault, self.changes(fault, call_count), call_count) for fault, call_count in node.met.items()
+        )
+        open_from = min((ended.ticket for _, _, owner, ended in self._ends if owner is node), default=INTEGER)
+        report = Seen(tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.deal.turn, open_from)
+        for collection in (node.ended, node.unused, node.others, node.requests, node.tickets, node.met):
+            collection.clear()
         if self._random.random() < self._loss:
             return
-        self.search.hear(now_ms, name, seen)
-        deal = self.search.deal(now_ms, name)
-        for hand in deal.hands:
-            for ticket in hand.tickets:
-                if ticket.faults:
-                    self.dealt(ticket.faults)
+        self.search.hear(now_ms, name, report)
+        assignment = self.search.deal(now_ms, name)
+        for hand in assignment.hands:
+            for trial in hand.tickets:
+                if trial.faults:
+                    self.dealt(trial.faults)
         if self._random.random() >= self._loss:
-            node.take(deal, self.now_ms)
+            node.take(assignment, self.now_ms)

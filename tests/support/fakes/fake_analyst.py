@@ -1,4 +1,4 @@
-"""The analyst of a peer, in the process of a test."""
+"""An analyst that runs in the test's process instead of a child process."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ class Analyst:
     """Implements `core.services.AnalystServices`."""
 
     def __init__(self, folder: Path, node: str, clock: Clock) -> None:
-        self.desk, self._clock = Desk(folder, node, clock), clock
+        self.desk = Desk(folder, node, clock)
+        self._clock = clock
 
     async def ask(self, what: str, **fields: Any) -> bytes:
         return self.answer(what, **fields)

@@ -1,10 +1,10 @@
-"""A clock that tests set."""
+"""A clock that only advances when a test sets it."""
 
 from __future__ import annotations
 
 
 class SteppedClock:
-    """Wall clock and boot clock show `now`."""
+    """A clock whose wall time and boot time are both `now`."""
 
     def __init__(self, now: float = 1000.0) -> None:
         self.now = now

@@ -1,4 +1,4 @@
-"""One peer as the exposition reads it, its state made by the real commands."""
+"""A fake peer from which metrics are collected. Its state is built with real commands."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ DIRECTORY = "d" * 32
 
 
 class FixedClock:
-    """A clock that stands."""
+    """A clock that never advances."""
 
     def boot(self) -> float:
         return 100.0
@@ -104,8 +104,8 @@ class Source:
 
     def register(self, *names: str) -> None:
         for name in names:
-            can = ["latency", "http_error", "reset_peer"]
-            self.do(commands.RegisterNode(name, 1, DIRECTORY, "h:1", "h:2", capabilities=can, proxies=["p"]))
+            capabilities = ["latency", "http_error", "reset_peer"]
+            self.do(commands.RegisterNode(name, 1, DIRECTORY, "h:1", "h:2", capabilities=capabilities, proxies=["p"]))
 
     def submit(self, task: str, mode: str = "parallel") -> None:
         self.do(commands.SubmitTask(task, orchestration(mode)))
@@ -119,7 +119,7 @@ class Source:
 
 
 def orchestration(mode: str = "parallel") -> ResolvedOrchestration:
-    """Two steps of ten seconds."""
+    """Return an experiment with two steps of ten seconds."""
     step = {"name": "slow", "scenario": "latency", "durationSeconds": 10}
     spec = {"coordinationMode": mode, "steps": [step, {**step, "name": "again"}]}
     raw = {
@@ -132,7 +132,7 @@ def orchestration(mode: str = "parallel") -> ResolvedOrchestration:
 
 
 def large(nodes: int = 500, tasks: int = 1_000, running: int = 20) -> Source:
-    """A peer of a large cluster: so many nodes, and tasks in the state of which so many run, each on all nodes."""
+    """Return a peer of a large cluster with `tasks` tasks, of which `running` are active on all nodes."""
     source = Source()
     source.do(commands.LeaderStarted(TERM, "node-1"))
     source.register("node-1")
@@ -141,29 +141,37 @@ def large(nodes: int = 500, tasks: int = 1_000, running: int = 20) -> Source:
         source.do(commands.CancelTask(f"ended-{number}"))
         source.do(commands.FinishTask(TERM, f"ended-{number}"))
     state = source.machine.state
-    one = state.nodes["node-1"]
+    template_node = state.nodes["node-1"]
     names = [f"node-{number}" for number in range(1, nodes + 1)]
-    registered: dict[str, Node] = {name: replace(one, name=name) for name in names}
-    data = list(state.finished.values())
-    ended = {f"old-{number}": bytes(bytearray(data[number % len(data)])) for number in range(tasks - running)}
-    under_way = {f"running-{number}": _running(f"running-{number}", names) for number in range(running)}
-    runs = {run.id: run for task in under_way.values() for run in _runs(task, names)}
-    source.machine.state = replace(state, nodes=registered, finished=ended, tasks=under_way, runs=runs)
+    registered: dict[str, Node] = {name: replace(template_node, name=name) for name in names}
+    summaries = list(state.finished.values())
+    finished_tasks = {
+        f"old-{number}": bytes(bytearray(summaries[number % len(summaries)])) for number in range(tasks - running)
+    }
+    running_tasks = {f"running-{number}": _running(f"running-{number}", names) for number in range(running)}
+    runs = {run.id: run for task in running_tasks.values() for run in _runs(task, names)}
+    source.machine.state = replace(state, nodes=registered, finished=finished_tasks, tasks=running_tasks, runs=runs)
     source.members_behind = dict.fromkeys(names[1:], 0)
     return source
 
 
 def _running(task: str, names: list[str]) -> Task:
     return Task(
-        task, orchestration(), tuple(names), len(names), NOW_MS, NOW_MS + 3_600_000, TaskStatus.RUNNING,
+        task,
+        orchestration(),
+        tuple(names),
+        len(names),
+        NOW_MS,
+        NOW_MS + 3_600_000,
+        TaskStatus.RUNNING,
         started_ms=NOW_MS,
-    )  # fmt: skip
+    )
 
 
 def _runs(task: Task, names: list[str]) -> list[Run]:
-    made = []
+    runs = []
     for name in names:
         status = RunStatus.ACTIVE
-        run = RunId(task.id, 1, 0, name, 1)
-        made.append(Run(run, status, name, 1, ("proxy:p",), NOW_MS, 0, NOW_MS, NOW_MS, 0, 10.0))
-    return made
+        run_id = RunId(task.id, 1, 0, name, 1)
+        runs.append(Run(run_id, status, name, 1, ("proxy:p",), NOW_MS, 0, NOW_MS, NOW_MS, 0, 10.0))
+    return runs

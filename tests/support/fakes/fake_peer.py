@@ -1,4 +1,4 @@
-"""A peer for the tests of the API: the real decisions over a log of one, and switches for what can go wrong."""
+"""A fake peer for tests of the API: the real state machine over an in-memory log, with injectable errors."""
 
 from __future__ import annotations
 
@@ -70,14 +70,14 @@ class SharedLog:
 
 
 class NoAnalyst:
-    """It is never there."""
+    """An analyst that is always unavailable."""
 
     async def ask(self, what: str, **fields: Any) -> bytes:
         raise AnalystUnavailable("it is a fake")
 
 
 class FakePeer:
-    """Implements `PeerServices`. `error` is raised by the next writes; `quorum` says whether there is one."""
+    """Implements `PeerServices`. Writes raise `error` if it is set, and fail if `quorum` is false."""
 
     def __init__(self, log: SharedLog, name: str) -> None:
         self._log = log
@@ -106,21 +106,21 @@ class FakePeer:
         log.peers.append(self)
 
     def catch_up(self) -> None:
-        """Applies what the log has."""
+        """Apply the new entries of the shared log."""
         for index in range(self.machine.applied_index, len(self._log.commands)):
             command, wall_ms, caller = self._log.commands[index]
             entry = Entry(index + 1, TERM, f"test:{index}", wall_ms, commands.encode(command, caller))
             self.last_result = self.machine.apply(entry)
 
     def restore_from_snapshot(self) -> None:
-        """Gets the newest state from a peer that has it, without the events that led to it."""
-        whole = FakePeer(self._log, self._name)
-        self._log.peers.remove(whole)
-        self.machine.restore(whole.machine.snapshot())
+        """Install a snapshot of the latest state, without the events that led to it."""
+        current_peer = FakePeer(self._log, self._name)
+        self._log.peers.remove(current_peer)
+        self.machine.restore(current_peer.machine.snapshot())
         self.lagging = False
 
     def write(self, command: Command) -> Outcome:
-        """What every write does: refused without a quorum, else appended, applied here, and its result judged."""
+        """Append and apply a command. Raise an error if there is no quorum or the command is refused."""
         self.writes += 1
         if self.crash is not None:
             raise self.crash
@@ -277,8 +277,8 @@ class FakePeer:
         self.write(commands.RemoveNode(name))
 
     async def join(self, request: JoinBody) -> JoinAnswer:
-        known = self.machine.state.nodes.get(request.name)
-        if known is not None and known.directory != request.directory:
+        existing_node = self.machine.state.nodes.get(request.name)
+        if existing_node is not None and existing_node.directory != request.directory:
             raise Conflict(f"the name {request.name} belongs to another data directory")
         members = {name: node.raft_address for name, node in self.machine.state.nodes.items()}
         return JoinAnswer(self.cluster, {**members, request.name: request.raft_address})
@@ -291,25 +291,25 @@ class FakePeer:
         return HaltAnswer(halt, self.quorum, (self._name,))
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
-        wanted = sorted(self.machine.state.halts) if halts is None else list(halts)
-        unknown = [halt for halt in wanted if halt not in self.machine.state.halts]
+        halt_ids = sorted(self.machine.state.halts) if halts is None else list(halts)
+        unknown = [halt for halt in halt_ids if halt not in self.machine.state.halts]
         if unknown:
             raise NotFound(f"no halt {unknown[0]} is in force")
-        self.write(commands.Resume(wanted))
-        for halt in wanted:
+        self.write(commands.Resume(halt_ids))
+        for halt in halt_ids:
             self.halts_held.pop(halt, None)
-        return wanted
+        return halt_ids
 
     async def proxies(self) -> Sequence[ProxyRecord]:
         return [self.proxy_table[name] for name in sorted(self.proxy_table)]
 
     async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
-        made = ProxyRecord(
+        record = ProxyRecord(
             name, listen, upstream, ProxyStatistics(connections=4, bytes_up=100), *files[:1], cluster=cluster
         )
-        if self.proxy_table.setdefault(name, made) != made:
+        if self.proxy_table.setdefault(name, record) != record:
             raise Conflict(f"the proxy {name} exists with other addresses")
-        return made
+        return record
 
     async def remove_proxy(self, name: str) -> None:
         if name not in self.proxy_table:
@@ -318,7 +318,7 @@ class FakePeer:
 
 
 class FakeAccess:
-    """Tokens of the shared log; no certificates."""
+    """An access service that stores tokens in the shared log and returns placeholder certificates."""
 
     certificate = b"certificate"
 
@@ -348,7 +348,7 @@ class FakeAccess:
 
 
 class TaskDriver:
-    """Plays the planner and the nodes for one task of the shared log."""
+    """Acts as the planner and the nodes for one task in the shared log."""
 
     def __init__(self, log: SharedLog, task: str) -> None:
         self._log = log
@@ -375,7 +375,7 @@ class TaskDriver:
 
 @dataclass
 class Served:
-    """Three peers that serve their API on loopback, and a client of all of them."""
+    """Three peers that serve their API on the loopback interface, and a client for all of them."""
 
     log: SharedLog
     peers: list[FakePeer]

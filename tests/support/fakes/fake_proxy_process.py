@@ -1,4 +1,4 @@
-"""A proxy process in a thread: the real control socket and frames, a set of keys as its faults."""
+"""A fake proxy process that runs in a thread and speaks the real control protocol on a Unix socket."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ import msgpack
 
 
 class ProxyThread:
-    """Answers `revert`. `silent` makes it take requests and answer none; `refusing` makes it answer an error."""
+    """A server for `revert` requests. `on` holds the keys of its active faults.
+
+    It never responds while `silent` is true, and responds with an error while `refusing` is true.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -29,7 +32,7 @@ class ProxyThread:
         self._threads[0].start()
 
     def close(self) -> None:
-        """End it, as a process that was killed: its socket file stays."""
+        """Stop the server and leave its socket file behind, as a killed process would."""
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         for connection in self._open:

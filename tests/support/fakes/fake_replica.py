@@ -1,8 +1,9 @@
-"""The replicated log without a network, a disk or an election: several twins around one shared log, in one loop.
+"""An in-memory replicated log: replicas that share one list of entries and one event loop.
 
-For tests of the other rooms, and for trying things out. It keeps what `ReplicatedLog` promises (the conformance suite
-runs on it and on the real thing): one leader with a majority, entries in one order, answers after the local apply,
-nothing without a quorum. Peers can be killed and partitioned; it never loses a message between connected peers.
+It has no network, disk or real election, but keeps the contract of `ReplicatedLog`, and the conformance suite runs on
+both implementations. There is one leader with a majority, entries have one order, a write returns after it is applied
+locally, and nothing succeeds without a quorum. Peers can be killed and partitioned. Messages between connected peers
+are never lost.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from raftchaos.model.api.cluster import Quorum
 
 
 class InMemoryNetwork:
-    """Who reaches whom, who votes, who leads, and what is committed."""
+    """The state that the replicas share: connectivity, membership, the leader and the committed entries."""
 
     def __init__(self, clock: Clock | None = None) -> None:
         self.clock = clock or SystemClock()
@@ -33,7 +34,7 @@ class InMemoryNetwork:
         self._groups: list[frozenset[str]] = []
 
     def connected(self, a: str, b: str) -> bool:
-        """Both live and nothing separates them."""
+        """Return whether both peers are running and no partition separates them."""
         if a not in self.replicas or b not in self.replicas:
             return False
         if a == b or not self._groups:
@@ -41,31 +42,31 @@ class InMemoryNetwork:
         return any(a in group and b in group for group in self._groups)
 
     def reachable(self, name: str) -> list[str]:
-        """The voters that this peer reaches, itself included if it votes."""
+        """Return the voters that a peer can reach, including itself if it is a voter."""
         return sorted(voter for voter in self.voters if self.connected(name, voter))
 
     def has_majority(self, name: str) -> bool:
-        """This peer reaches enough voters to lead."""
+        """Return whether a peer can reach enough voters to be the leader."""
         return 2 * len(self.reachable(name)) > len(self.voters)
 
     def leader_replica(self) -> InMemoryReplica:
-        """The present leader. Raises NoQuorum if there is none."""
+        """Return the current leader, or raise `NoQuorum` if there is none."""
         if self.leader is None:
             raise NoQuorum("nobody leads")
         return self.replicas[self.leader]
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """From now on only peers of the same group reach each other."""
+        """Partition the network, so that only peers in the same group can reach each other."""
         self._groups = [frozenset(group) for group in groups]
         self.settle()
 
     def heal(self) -> None:
-        """Everyone reaches everyone."""
+        """Remove all partitions."""
         self._groups = []
         self.settle()
 
     def kill(self, name: str) -> None:
-        """The peer is gone, as by SIGKILL; what waits on it is answered with NoQuorum or OutcomeUnknown."""
+        """Stop a peer as SIGKILL would. Its pending calls raise `NoQuorum` or `OutcomeUnknown`."""
         replica = self.replicas.pop(name, None)
         if replica is not None:
             replica.stopped = True
@@ -73,10 +74,14 @@ class InMemoryNetwork:
             self.settle()
 
     def settle(self, leader: str | None = None) -> None:
-        """Something changed: keep the leader if it can still lead, else the first voter that can takes a new term."""
-        wanted = leader or self.leader
-        able = [name for name in sorted(self.voters) if name in self.replicas and self.has_majority(name)]
-        chosen = wanted if wanted in able else (able[0] if able else None)
+        """Choose the leader after a change.
+
+        The given leader, or else the current one, is chosen if it has a majority. Otherwise the first voter that has a
+        majority is chosen. A change of leader starts a new term.
+        """
+        preferred = leader or self.leader
+        eligible = [name for name in sorted(self.voters) if name in self.replicas and self.has_majority(name)]
+        chosen = preferred if preferred in eligible else next(iter(eligible), None)
         if chosen != self.leader and chosen is not None:
             self.term += 1
         self.leader = chosen
@@ -84,7 +89,7 @@ class InMemoryNetwork:
             replica.schedule()
 
     def append(self, request_id: str, command: bytes) -> None:
-        """Commit a command and let everyone who can see it apply it."""
+        """Commit a command, and schedule the replicas to apply it."""
         wall_ms = int(self.clock.wall() * 1000)
         self.log.append(Entry(len(self.log) + 1, self.term, request_id, wall_ms, command))
         for replica in list(self.replicas.values()):
@@ -92,13 +97,17 @@ class InMemoryNetwork:
 
 
 class InMemoryReplica:
-    """One twin; implements `core.interfaces.ReplicatedLog`."""
+    """An in-memory replica. Implements `core.interfaces.ReplicatedLog`."""
 
     def __init__(self, name: str, machine: StateMachine, network: InMemoryNetwork, *, voter: bool = True) -> None:
-        self.name, self.stopped = name, False
+        self.name = name
+        self.stopped = False
         self.waiters = Waiters()
-        self._machine, self._network = machine, network
-        self._term, self._applied, self._seen_at_start = 0, 0, len(network.log)
+        self._machine = machine
+        self._network = network
+        self._term = 0
+        self._applied = 0
+        self._seen_at_start = len(network.log)
         self._results: dict[str, Outcome] = {}
         self._in_flight = 0
         self._scheduled = False
@@ -113,10 +122,10 @@ class InMemoryReplica:
             network.voters.add(name)
         network.settle()
 
-    # ---- what the network does
+    # ---- called by the network
 
     def schedule(self) -> None:
-        """Apply and tell soon, once."""
+        """Schedule one pass that applies new entries and runs the callbacks."""
         if not self._scheduled and not self.stopped:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._turn)
@@ -136,14 +145,14 @@ class InMemoryReplica:
         self.waiters.check()
 
     def _apply(self) -> None:
-        before = self._applied
-        for entry in self._network.log[before:]:
+        previously_applied = self._applied
+        for entry in self._network.log[previously_applied:]:
             self._applied = entry.index
             result = self._machine.apply(entry)
             self._results[entry.request_id] = Outcome(entry.index, result if isinstance(result, dict) else {})
         while len(self._results) > limits.REQUESTS_REMEMBERED:
             del self._results[next(iter(self._results))]
-        if self._applied != before:
+        if self._applied != previously_applied:
             for callback in self._applied_callbacks:
                 callback()
 
@@ -163,7 +172,7 @@ class InMemoryReplica:
         reachable = () if self.stopped else tuple(network.reachable(self.name))
         missing = max(0, len(voters) // 2 + 1 - len(reachable))
         leader = None if self.stopped else self._leader()
-        known = len(network.log) if leader is not None else self._applied
+        last_index = len(network.log) if leader is not None else self._applied
         if leader is not None:
             self._term = network.term
         return ReplicaStatus(
@@ -171,9 +180,9 @@ class InMemoryReplica:
             role="leader" if self._leads() else "observer" if self.name in network.observers else "follower",
             term=self._term,
             leader=leader,
-            commit_index=known,
+            commit_index=last_index,
             applied_index=self._applied,
-            last_index=known,
+            last_index=last_index,
             quorum=Quorum(voters, reachable, missing == 0, missing),
             ready=leader is not None and self._applied >= self._seen_at_start,
             leader_ready=self._leads() and self._applied == len(network.log),
@@ -308,10 +317,16 @@ class InMemoryReplica:
             raise self._no_quorum(f"{name} was not removed: no other voter took over")
         if name != self.name:
             self._check_leads()
-        rest = network.voters - {name}
-        alive = [voter for voter in rest if network.leader is not None and network.connected(network.leader, voter)]
-        if len(alive) < len(rest) // 2 + 1:
-            raise Refused(f"without {name} only {len(alive)} of {len(rest)} voters would be reachable")
+        remaining_voters = network.voters - {name}
+        reachable_voters = [
+            voter
+            for voter in remaining_voters
+            if network.leader is not None and network.connected(network.leader, voter)
+        ]
+        if len(reachable_voters) < len(remaining_voters) // 2 + 1:
+            raise Refused(
+                f"without {name} only {len(reachable_voters)} of {len(remaining_voters)} voters would be reachable"
+            )
         network.voters.discard(name)
         network.settle()
 
@@ -325,7 +340,7 @@ class InMemoryReplica:
         }
 
     def set_address(self, name: str, raft_address: str) -> None:
-        """See ReplicatedLog. There are no addresses here."""
+        """Do nothing, because in-memory replicas have no addresses."""
 
     async def transfer_leadership(self, *, timeout: float) -> bool:
         """See ReplicatedLog."""

@@ -1,4 +1,4 @@
-"""An executor with a stepped clock, and a reaper and a proxy process that can fail."""
+"""Drives a fault executor with a fake clock, and with a fake reaper and data plane that can fail."""
 
 from __future__ import annotations
 
@@ -32,15 +32,19 @@ BOTH = ("proxy:api", "proxy:web")
 
 
 def undo_open(journal: UndoJournal, by: str = "reaper") -> dict[str, str]:
-    """Revert and mark all that is open, as the reaper does (needs the lock). Returns what is still on, and why."""
+    """Revert and mark all open records as the reaper does. The caller must hold the journal's lock.
+
+    Returns:
+        The reason for each fault that is still active.
+    """
     undoer = Undoer(journal, by)
-    left = undoer.undo(journal.open_records())
+    failures = undoer.undo(journal.open_records())
     undoer.mark()
-    return left
+    return failures
 
 
 class NoSocket:
-    """The twin never looks at it."""
+    """A placeholder for a listening socket, which the fake data plane never uses."""
 
     def fileno(self) -> int:
         return -1
@@ -56,7 +60,7 @@ class Reaper:
 
 
 class FragileProxy(InMemoryProxy):
-    """A proxy that fails for some keys, and looks at the undo journal whenever something is put on."""
+    """A data plane that fails for chosen keys, and records the state of the undo journal at each injection."""
 
     def __init__(self, clock: SteppedClock, journal: UndoJournal) -> None:
         super().__init__(clock)
@@ -84,7 +88,7 @@ class FragileProxy(InMemoryProxy):
 
 
 class Bench:
-    """An executor with its world."""
+    """An executor together with its fake dependencies."""
 
     def __init__(self, data_dir: Path) -> None:
         self.clock = SteppedClock()

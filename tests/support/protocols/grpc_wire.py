@@ -1,4 +1,4 @@
-"""A client and a service of gRPC with a proxy between them: bytes and events, no socket."""
+"""A gRPC client and server that exchange bytes through a proxy engine, without sockets."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.support.proxy.engine_driver import Driver
 
 
 def message(data: bytes) -> bytes:
-    """A gRPC message with its prefix."""
+    """Return a gRPC message with its length prefix."""
     return b"\0" + len(data).to_bytes(4, "big") + data
 
 
 class Call:
-    """What one end of a call has got."""
+    """The headers, data and trailers that one side of a call has received."""
 
     def __init__(self) -> None:
         self.head: dict[str, str] = {}
@@ -35,54 +35,55 @@ class Call:
 
     @property
     def messages(self) -> list[bytes]:
-        found, data = [], self.data
+        messages = []
+        data = self.data
         while len(data) >= 5:
             size = int.from_bytes(data[1:5], "big")
-            found.append(data[5 : 5 + size])
+            messages.append(data[5 : 5 + size])
             data = data[5 + size :]
         assert not data
-        return found
+        return messages
 
 
 class Wire:
-    """A client and a service of h2 with a proxy between them, and bytes that are cut anywhere."""
+    """An h2 client and server with a proxy between them. Their bytes are split at the offsets in `places`."""
 
     def __init__(self, *faults: Fault, places: Sequence[int] = (), table: int | None = None) -> None:
         self.driver = Driver(list(faults))
-        own = {"header_encoding": "utf-8", "validate_inbound_headers": True}
-        self.client = H2Connection(H2Configuration(client_side=True, **own))
-        self.service = H2Connection(H2Configuration(client_side=False, **own))
+        options = {"header_encoding": "utf-8", "validate_inbound_headers": True}
+        self.client = H2Connection(H2Configuration(client_side=True, **options))
+        self.service = H2Connection(H2Configuration(client_side=False, **options))
         if table is not None:
             self.client.local_settings = Settings(client=True, initial_values={SettingCodes.HEADER_TABLE_SIZE: table})
         self.places = list(places)
-        self.got: tuple[dict[int, Call], dict[int, Call]] = ({}, {})  # of the client, of the service
+        self.got: tuple[dict[int, Call], dict[int, Call]] = ({}, {})  # The client's calls, then the server's.
         self.read = [0, 0]
         self.client.initiate_connection()
         self.service.initiate_connection()
         self.pump()
 
     def pump(self) -> None:
-        """Carry everything until nothing more is said."""
+        """Transfer data in both directions until neither side has more to send."""
         while True:
-            said = False
+            has_sent = False
             for direction, end in ((UPSTREAM, self.client), (DOWNSTREAM, self.service)):
                 data = end.data_to_send()
                 for piece in cuts(data, self.places):
                     self.driver.data(direction, piece)
-                said = said or bool(data)
-            if not self.deliver() and not said:
+                has_sent = has_sent or bool(data)
+            if not self.deliver() and not has_sent:
                 return
 
     def deliver(self) -> bool:
-        """Hand over what the proxy has sent."""
-        said = False
+        """Deliver the proxy's output to both sides, and return whether there was any."""
+        has_delivered = False
         for direction, end in ((UPSTREAM, self.service), (DOWNSTREAM, self.client)):
             data = self.driver.sent[direction][self.read[direction] :]
             self.read[direction] += len(data)
-            said = said or bool(data)
+            has_delivered = has_delivered or bool(data)
             for event in end.receive_data(data) if data else ():
                 self.note(end, self.got[direction == UPSTREAM], event)
-        return said
+        return has_delivered
 
     def note(self, end: H2Connection, calls: dict[int, Call], event: Any) -> None:
         stream = getattr(event, "stream_id", None)
@@ -114,12 +115,12 @@ class Wire:
 
     def say(self, end: H2Connection, stream: int, *messages: bytes, last: bool = False, padding: int = 0) -> None:
         for data in messages:
-            left = message(data)
-            while left:
+            remaining = message(data)
+            while remaining:
                 size = min(end.local_flow_control_window(stream) - padding - 1, end.max_outbound_frame_size - 300)
                 assert size > 0, "the window stays shut"
-                end.send_data(stream, left[:size], pad_length=padding or None)
-                left = left[size:]
+                end.send_data(stream, remaining[:size], pad_length=padding or None)
+                remaining = remaining[size:]
                 self.pump()
         if last:
             end.end_stream(stream)
@@ -132,19 +133,19 @@ class Wire:
         self.pump()
 
     def unary(self, path: str = "/shop.Cart/Add", data: bytes = b"q", **metadata: str) -> Call:
-        """One call; what the client got. The service echoes."""
+        """Make a unary call that the server echoes, and return what the client received."""
         stream = self.begin(path, **metadata)
-        got = self.got[0].setdefault(stream, Call())
-        if not got.ended:
+        client_call = self.got[0].setdefault(stream, Call())
+        if not client_call.ended:
             self.say(self.client, stream, data, last=True)
         else:
             self.client.reset_stream(stream)
             self.pump()
-        asked = self.got[1].get(stream)
-        if asked is not None and asked.ended:
-            assert asked.messages == [data]
+        server_call = self.got[1].get(stream)
+        if server_call is not None and server_call.ended:
+            assert server_call.messages == [data]
             self.respond(stream, data)
-        return got
+        return client_call
 
 
 def is_whole(call: Call, data: bytes) -> bool:

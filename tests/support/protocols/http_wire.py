@@ -1,4 +1,4 @@
-"""Requests and responses of HTTP, as bytes: made, cut, exchanged, and read as a strict client does."""
+"""Builds, splits, exchanges and strictly parses HTTP/1.1 messages as bytes."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def chunked(body: bytes, size: int = 7) -> bytes:
 
 
 def read(data: bytes, method: str = "GET") -> tuple[int, dict[str, str], bytes, bytes]:
-    """(status, headers, body, what follows) of a response as a strict client reads it."""
+    """Parse a response strictly, and return its status, headers, body and the bytes that follow it."""
     head, _, rest = data.partition(b"\r\n\r\n")
-    first, *lines = head.decode().split("\r\n")
+    status_line, *lines = head.decode().split("\r\n")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
     assert len(headers) == len(lines)
     if headers.get("transfer-encoding") == "chunked":
@@ -37,7 +37,7 @@ def read(data: bytes, method: str = "GET") -> tuple[int, dict[str, str], bytes, 
             if int(size, 16) == 0:
                 assert rest.startswith(b"\r\n") or b"\r\n\r\n" in rest
                 return (
-                    int(first.split()[1]),
+                    int(status_line.split()[1]),
                     headers,
                     body,
                     rest.partition(b"\r\n\r\n" if rest[:2] != b"\r\n" else b"\r\n")[2],
@@ -47,18 +47,20 @@ def read(data: bytes, method: str = "GET") -> tuple[int, dict[str, str], bytes, 
             rest = rest[int(size, 16) + 2 :]
     length = 0 if method == "HEAD" else int(headers["content-length"])
     assert len(rest) >= length
-    return int(first.split()[1]), headers, rest[:length], rest[length:]
+    return int(status_line.split()[1]), headers, rest[:length], rest[length:]
 
 
 def exchange(driver: Driver, sent: bytes = GET, reply: bytes | None = None) -> bytes:
-    """One request and its response; what the client got."""
-    before, seen = len(driver.sent[DOWNSTREAM]), len(driver.sent[UPSTREAM])
+    """Send a request, respond if it reaches the upstream, and return what the client received."""
+    downstream_offset = len(driver.sent[DOWNSTREAM])
+    upstream_offset = len(driver.sent[UPSTREAM])
     driver.client(sent)
-    if len(driver.sent[UPSTREAM]) > seen:
+    if len(driver.sent[UPSTREAM]) > upstream_offset:
         driver.service(response() if reply is None else reply)
-    return driver.sent[DOWNSTREAM][before:]
+    return driver.sent[DOWNSTREAM][downstream_offset:]
 
 
 def cuts(data: bytes, places: Sequence[int]) -> list[bytes]:
-    ends = sorted({place % (len(data) + 1) for place in places} | {0, len(data)})
-    return [data[a:b] for a, b in itertools.pairwise(ends) if a < b]
+    """Split data into nonempty pieces at the given offsets, which wrap around at its end."""
+    boundaries = sorted({offset % (len(data) + 1) for offset in places} | {0, len(data)})
+    return [data[start:end] for start, end in itertools.pairwise(boundaries) if start < end]

@@ -1,4 +1,4 @@
-"""Messages of Kafka as another library writes and reads them, which has them from Kafka's own schemas."""
+"""Encodes and decodes Kafka messages with an independent library that uses Kafka's own schemas."""
 
 from __future__ import annotations
 
@@ -21,35 +21,43 @@ _MODULES = {
     **dict.fromkeys(("OffsetCommit", "OffsetFetch", "JoinGroup", "SyncGroup", "Heartbeat"), group),
 }
 KINDS: dict[str, tuple[Any, Any]] = {
-    **{name: (getattr(one, f"{name}Request"), getattr(one, f"{name}Response")) for name, one in _MODULES.items()},
+    **{
+        name: (getattr(module, f"{name}Request"), getattr(module, f"{name}Response"))
+        for name, module in _MODULES.items()
+    },
     "DescribeCluster": (DescribeClusterRequest, DescribeClusterResponse),
 }
-"""Request and answer by their name."""
+"""The request class and the response class of each API, by name."""
 TOPICS = {"orders": uuid.UUID(int=7), "clicks": uuid.UUID(int=2**127 + 8)}
 BROKERS = (("kafka-2.shop", 9092), ("10.0.0.1", 32768))
 
 
 def versions(name: str) -> range:
-    """Those that Kafka 4 has."""
+    """Return the versions of an API that Kafka 4 supports."""
     first, last = KINDS[name][0].valid_versions
     return range(first, last + 1)
 
 
 def filled(kind: Any, version: int, values: dict[str, Any]) -> Any:
-    """A message with something in each field: these values, else all topics and brokers, and two of everything else."""
-    made = {}
+    """Return a message whose fields are taken from `values` or filled with sample data.
+
+    By default, arrays contain all topics, all brokers, or two elements of any other kind.
+    """
+    fields = {}
     for name, field in kind.fields.items():
         if not field.for_version_q(version) or (field.tag is not None and not values.get(name)):
             continue
         if field.is_struct_array():
-            made[name] = [filled(field.data_class, version, {**values, **one}) for one in _elements(field, values)]
+            fields[name] = [
+                filled(field.data_class, version, {**values, **element}) for element in _elements(field, values)
+            ]
         elif field.is_struct():
-            made[name] = filled(field.data_class, version, values)
+            fields[name] = filled(field.data_class, version, values)
         elif name in values:
-            made[name] = values[name]
+            fields[name] = values[name]
         elif field.type_str in ("string", "bytes", "records", "[]int32", "[]string"):
-            made[name] = {"string": "shop", "[]int32": [1, 2], "[]string": ["shop"]}.get(field.type_str, b"x" * 200)
-    return kind(version=version, **made)
+            fields[name] = {"string": "shop", "[]int32": [1, 2], "[]string": ["shop"]}.get(field.type_str, b"x" * 200)
+    return kind(version=version, **fields)
 
 
 def _elements(field: Any, values: dict[str, Any]) -> list[dict[str, Any]]:
@@ -57,11 +65,12 @@ def _elements(field: Any, values: dict[str, Any]) -> list[dict[str, Any]]:
     if "host" in names:
         brokers = enumerate(values.get("servers", BROKERS))
         return [
-            {"host": host, "port": port, "node_id": 2 - at, "rack": values.get("rack")} for at, (host, port) in brokers
+            {"host": host, "port": port, "node_id": 2 - index, "rack": values.get("rack")}
+            for index, (host, port) in brokers
         ]
     if "topic_id" in names or "Topic" in field.type_str.removesuffix("Partition")[-14:]:
-        return [{"name": one, "topic": one, "topic_id": TOPICS[one]} for one in values.get("only", TOPICS)]
-    return [{"index": at, "partition": at, "partition_index": at} for at in (0, 300)]
+        return [{"name": topic, "topic": topic, "topic_id": TOPICS[topic]} for topic in values.get("only", TOPICS)]
+    return [{"index": index, "partition": index, "partition_index": index} for index in (0, 300)]
 
 
 def framed(message: Any, number: int) -> bytes:
@@ -79,28 +88,28 @@ def answer(kind: str, version: int, number: int = 1, /, **values: Any) -> bytes:
 
 
 def frames(data: bytes) -> Iterator[bytes]:
-    """The whole ones."""
+    """Yield the complete frames at the start of the data."""
     while len(data) >= (size := 4 + int.from_bytes(data[:4])) >= 4 and data:
         yield data[:size]
         data = data[size:]
 
 
 def decoded(kind: Any, version: int, frame: bytes) -> dict[str, Any]:
-    """Of which no byte may be left over."""
+    """Decode a frame into a dictionary, and assert that no bytes are left over."""
     message = kind.decode(frame, version=version, header=True, framed=True)
     assert len(message.encode(header=True, framed=True)) == len(frame)
     return {"number": message.header.correlation_id, **message.to_dict(json=False)}
 
 
 def by_topic(message: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    """The topics of a request or an answer."""
-    names = {number: name for name, number in TOPICS.items()}
+    """Return the topics of a request or response, by name."""
+    names = {topic_id: name for name, topic_id in TOPICS.items()}
     topics: Iterable[Any] = message.get("topics") or message.get("responses") or message.get("topic_data") or ()
-    return {one.get("name") or one.get("topic") or names[one["topic_id"]]: one for one in topics}
+    return {topic.get("name") or topic.get("topic") or names[topic["topic_id"]]: topic for topic in topics}
 
 
 def errors(value: Any) -> set[int]:
-    """All that are anywhere in it."""
+    """Return all nonzero error codes in a decoded message, at any depth."""
     if isinstance(value, dict):
         return {value.get("error_code", 0), *errors(list(value.values()))} - {0}
     return set().union(*map(errors, value)) if isinstance(value, list) else set()

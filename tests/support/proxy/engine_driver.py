@@ -1,4 +1,4 @@
-"""Plays the sockets for an engine, on a clock of its own."""
+"""Drives a proxy engine without sockets, in simulated time."""
 
 from __future__ import annotations
 
@@ -30,29 +30,29 @@ from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.toxic import Fault
 
 DATA = b"\x00" + bytes(range(1, 256)) * 40
-"""Of no known protocol."""
+"""Bytes that match no known protocol."""
 
 
 def complete(kind: str, given: Mapping[str, object]) -> dict[str, object]:
-    """All parameters of a fault: the fewest that its entry of the catalogue names, and these of a document."""
-    fewest = {name: value for name, value in CATALOGUE[kind].example.items() if name != "probability"}
+    """Return all parameters of a fault, with `given` merged over the minimal example in the catalog."""
+    minimal_parameters = {name: value for name, value in CATALOGUE[kind].example.items() if name != "probability"}
     model = CATALOGUE[kind].parameters
-    return read(model, model.merged(fewest, given)).complete()
+    return read(model, model.merged(minimal_parameters, given)).complete()
 
 
 def fault(kind: str, seed: int = 1, **parameters: object) -> Fault:
-    """A fault with the fewest parameters, and these."""
+    """Return a fault with the given parameters merged over its minimal example."""
     return FAULTS[kind].read(complete(kind, parameters), seed)
 
 
 def dropping(**parameters: object) -> Fault:
-    """A `blackhole` as toxiproxy's clients know it."""
+    """Return a `blackhole` fault that drops data and then closes, as toxiproxy's clients expect."""
     return FAULTS["blackhole"].read({"afterwards": "close", "data": "dropped", **parameters}, 1)
 
 
 @dataclass
 class Driver:
-    """One connection. `sent[UPSTREAM]` is what the service received, `sent[DOWNSTREAM]` what the client did."""
+    """A proxied connection. `sent[UPSTREAM]` is what the server received, and `sent[DOWNSTREAM]` the client."""
 
     faults: Sequence[Fault] = ()
     now: float = 1000.0
@@ -76,7 +76,7 @@ class Driver:
 
     @property
     def engine(self) -> Engine:
-        """It knows everything, and sees what comes next."""
+        """The engine, after it has caught up with the fast path. It will see the next data."""
         self.passing.catch_up()
         return self._engine
 
@@ -115,7 +115,7 @@ class Driver:
         raise AssertionError("a connection could not be followed")
 
     def data(self, direction: int, data: bytes) -> None:
-        """As `Side.data_received` and `Relay.data`."""
+        """Process received data as `Side.data_received` and `Relay.data` do."""
         if (self.passing.response if direction else self.passing.request)(data, self.now):
             self.sent[direction] += data
             return
@@ -125,7 +125,7 @@ class Driver:
         self.follow(direction, data)
 
     def follow(self, direction: int, data: bytes) -> None:
-        """Data that takes no fast path."""
+        """Process data that takes no fast path."""
         self.passing.catch_up()
         self.stats.bytes_down += len(data) * direction
         self.stats.bytes_up += len(data) * (1 - direction)
@@ -137,13 +137,14 @@ class Driver:
             self.run(self._engine.receive(direction, data, self.now))
 
     def cell(self) -> Cell:
-        """What another process reads of the second that is now over."""
-        waited = [found for found in [self.engine.look(self.now)] if found]
+        """Close the current second, and return its traffic bucket as another process would decode it."""
+        waiting = self.engine.look(self.now)
+        waiting_connections = [waiting] if waiting else []
         self.passing.settle()
-        return Cell.decode(self.folding.close(1_700_000_000, {}, {"p": waited}).encode())
+        return Cell.decode(self.folding.close(1_700_000_000, {}, {"p": waiting_connections}).encode())
 
     def catch_up(self) -> None:
-        """Let the counters tell all that has passed."""
+        """Update the counters with the data that took the fast path."""
         self.passing.catch_up()
         self.passing.settle()
 
@@ -163,16 +164,18 @@ class Driver:
         self.passing.settle()
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; wake the engine when it asked for it."""
+        """Advance time, and wake the engine at the times that it requested."""
         end = self.now + seconds
         while self.over is None:
-            woken = NEVER if self.wake_at is None else self.wake_at
-            if self.reminder is not None and self.reminder[0] <= min(woken, end):
-                (at, wake), self.reminder = self.reminder, None
+            wake_at = NEVER if self.wake_at is None else self.wake_at
+            if self.reminder is not None and self.reminder[0] <= min(wake_at, end):
+                (at, wake) = self.reminder
+                self.reminder = None
                 self.now = max(self.now, at)
                 wake(self.now)
-            elif woken <= end:
-                self.now, self.wake_at = max(self.now, woken), None
+            elif wake_at <= end:
+                self.now = max(self.now, wake_at)
+                self.wake_at = None
                 self.run(self.engine.wake(self.now))
             else:
                 break

@@ -1,4 +1,4 @@
-"""A small search, and its proxies without sockets."""
+"""Builds a small exploration and drives its proxies without sockets."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def parameters(*candidates: Candidate, entry: str = "shop", **more: Any) -> dict
 
 
 def explore(proxy: str, *candidates: Candidate, upstream: str = "127.0.0.1:2", **more: Any) -> Explore:
-    made = Explore.read(parameters(*candidates, **more), SEED)
-    made.place(ProxySpec(proxy, "127.0.0.1:1", upstream))
-    return made
+    fault = Explore.read(parameters(*candidates, **more), SEED)
+    fault.place(ProxySpec(proxy, "127.0.0.1:1", upstream))
+    return fault
 
 
 def exchange(fault: Explore, dealt: Deal | None, now: float) -> Seen:
-    """Give the fault a deal that main has sent just now."""
+    """Give the fault an assignment that the main process has just sent, and return its trial report."""
     return fault.exchange(dealt, now, now)
 
 
@@ -44,11 +44,13 @@ def connection(fault: Explore) -> Driver:
 
 
 def deal(*sets: Sequence[int], endpoint: str = "GET /", share: float = 1.0, first: int = 1) -> Deal:
-    tickets = tuple(Ticket(number, tuple(faults)) for number, faults in enumerate(sets, first))
-    return Deal((Hand(endpoint, share, tickets),))
+    """Return an assignment with one trial for each set of faults, numbered from `first`."""
+    trials = tuple(Ticket(number, tuple(faults)) for number, faults in enumerate(sets, first))
+    return Deal((Hand(endpoint, share, trials),))
 
 
 def member(number: int, *faults: int, header: str = "baggage", seed: int = SEED) -> str:
+    """Return the token of a trial as it appears in a header."""
     return Member(header, seed).text(Ticket(number, faults)).decode()
 
 

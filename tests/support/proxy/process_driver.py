@@ -1,4 +1,4 @@
-"""What stands around a proxy process in these tests."""
+"""Upstream servers, clients and helpers for tests of a real proxy process."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def listener() -> socket.socket:
 
 
 def spare_ports(count: int) -> tuple[str, list[int]]:
-    """Free ports in a row, as a cluster takes them, and their numbers."""
+    """Find consecutive free ports for a proxied cluster. Return them as an address range and as numbers."""
     while True:
         first = free_port()
         ports = list(range(first, first + count))
@@ -54,7 +54,11 @@ class Request:
 
 @dataclass
 class Service:
-    """An HTTP service that remembers what it saw. `/chunked` answers in chunks; a body is answered with its length."""
+    """An HTTP service that records its requests.
+
+    A response contains the method, the target and the body length of the request. The response to `/chunked` is
+    chunked.
+    """
 
     port: int = 0
     seen: list[Request] = field(default_factory=list)
@@ -108,7 +112,7 @@ async def read_body(reader: asyncio.StreamReader, headers: dict[str, str]) -> by
 
 
 async def read_response(reader: asyncio.StreamReader, method: str = "GET") -> tuple[int, bytes]:
-    """(status, body) of the next final response."""
+    """Return the status and the body of the next final response."""
     while True:
         head = (await reader.readuntil(b"\r\n\r\n")).decode()
         line, *fields = head.strip().split("\r\n")
@@ -149,14 +153,14 @@ class World:
         sockets = {name: listener() for name in servers}
         upstreams = {name: "%s:%d" % server.sockets[0].getsockname() for name, server in servers.items()}  # noqa: UP031
         for name in servers:
-            own = f"127.0.0.1:{sockets[name].getsockname()[1]}"
-            await process.add_proxy(ProxySpec(name, own, upstreams[name]), sockets[name])
+            listen_address = f"127.0.0.1:{sockets[name].getsockname()[1]}"
+            await process.add_proxy(ProxySpec(name, listen_address, upstreams[name]), sockets[name])
         ports = {name: sock.getsockname()[1] for name, sock in sockets.items()}
         try:
-            yield (world := cls(process, service, ports, sockets, upstreams))
+            yield (driver := cls(process, service, ports, sockets, upstreams))
         finally:
-            for writer in world.writers:
-                writer.transport.abort()  # what a fault holds back would be waited for
+            for writer in driver.writers:
+                writer.transport.abort()  # A graceful close would wait for data that a fault holds back.
                 await hang_up(writer)
             for name in servers:
                 with contextlib.suppress(Exception):
@@ -178,7 +182,7 @@ class World:
         return run
 
     async def get(self, target: str = "/", name: str = "web") -> tuple[int, bytes]:
-        """One request on a connection of its own."""
+        """Send one request on a new connection, and return the status and the body."""
         reader, writer = await self.connect(name)
         try:
             writer.write(request("GET", target))
@@ -197,9 +201,9 @@ async def connected(path: Path) -> AsyncIterator[ProxyClient]:
 
 
 def revert(path: Path, run: str) -> Done:
-    """End a run as the reaper does."""
-    with UndoPass() as undoing:
-        return undoing.revert_on_proxies([{"socket": str(path), "key": run}])[0]
+    """Revert a run as the reaper does."""
+    with UndoPass() as undo_pass:
+        return undo_pass.revert_on_proxies([{"socket": str(path), "key": run}])[0]
 
 
 async def hang_up(writer: asyncio.StreamWriter) -> None:

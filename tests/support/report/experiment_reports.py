@@ -1,4 +1,4 @@
-"""Reports of experiments on a shop, put together from the records of three nodes as a peer does it."""
+"""Sample reports of experiments on a shop, assembled from the records of three nodes as a peer does."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from raftchaos.records.record import pack
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_789_000_000_000
-"""When the first fault began."""
+"""The time at which the first fault was injected."""
 FAULTS = (
     ResolvedFault("latency", {"proxy": ["payments"], "latencyMs": 300.0, "jitterMs": 50.0}),
     ResolvedFault("http_error", {"proxy": ["payments"], "statusCode": 503, "probability": 0.3}),
@@ -58,60 +58,61 @@ STEADY = (
 
 @cache
 def passed(name: str = "checkout-bears-slow-payments") -> TaskReport:
-    """The shop bore both faults."""
+    """Return a report in which the shop tolerated both faults."""
     return _report(name)
 
 
 def passed_with(probe: ResolvedProbe) -> TaskReport:
-    """The same with this probe alone."""
+    """Return a passed report whose steady state has only the given probe."""
     return _report("other", probes=(probe,))
 
 
 @cache
 def failed(name: str = "checkout-bears-failing-payments") -> TaskReport:
-    """Requests failed in the second step, so the task was aborted; one node is lost."""
+    """Return a report of a task that was aborted by errors in its second step. One node is unreachable."""
     return _report(name, broke=True)
 
 
 def asserted(**held: bool | None) -> TaskReport:
-    """The steady state held, but not each of these assertions; node-2 found an anomaly."""
+    """Return a report with a healthy steady state, the given assertion results, and an anomaly on node-2."""
     outcomes = tuple(
         Asserted(name, Claim.HOLDS, GoodAnswerShare(name, 60, 0.5, 0.9), result) for name, result in held.items()
     )
-    metric, at = 'error_ratio{endpoint="GET /cart"}', START_MS / 1000
+    metric = 'error_ratio{endpoint="GET /cart"}'
+    at = START_MS / 1000
     anomaly = Anomaly("id", AnomalyType.HIGH_ERROR_RATE, metric, at, at, 0.5, expected=False, nodes=("node-2",))
     return replace(_report("asserted", judged=Judged(assertions=outcomes)), anomalies=(anomaly,))
 
 
 def observed() -> TaskReport:
-    """Nobody asked for a steady state."""
+    """Return the report of an experiment without a steady state."""
     return _report("what-clients-see", probes=())
 
 
 def unasked() -> TaskReport:
-    """Nobody can tell whether the service was well."""
+    """Return a report in which the service's health is unknown because a probe could not run."""
     return _report("no-answer", judged=Judged(unknown=ProbeCouldNotRun("checkout answers", "node-3", 1)))
 
 
 def forgotten() -> TaskReport:
-    """No node has a record any more."""
-    ended, summary = _ended(task("long-ago"), 30, Judged())
-    return put_together("node-1", None, Gathered({"node-2": b""}, {}), summary, ended)
+    """Return the report of a task of which no node has a record anymore."""
+    ended_ms, summary = _ended(task("long-ago"), 30, Judged())
+    return put_together("node-1", None, Gathered({"node-2": b""}, {}), summary, ended_ms)
 
 
 def not_begun() -> TaskReport:
-    """The service was not well before the first fault."""
+    """Return a report in which the service was unhealthy before the first fault."""
     errors = TooManyErrors(WrongAnswers("checkout answers", 3, 3, STATUS_503), 0.05)
     explanation = Explanation.of(ReasonCategory.NOT_WELL, errors)
-    done = replace(task("not-well"), started_ms=0, final=TaskStatus.ABORTED, explanation=explanation)
-    ended, summary = _ended(done, 30, Judged())
-    own = _node("node-1", AskedFor(done, ()), ended, broke=False)
-    return put_together("node-1", own, Gathered({}, {}), summary, ended)
+    aborted_task = replace(task("not-well"), started_ms=0, final=TaskStatus.ABORTED, explanation=explanation)
+    ended_ms, summary = _ended(aborted_task, 30, Judged())
+    local_record = _node("node-1", AskedFor(aborted_task, ()), ended_ms, broke=False)
+    return put_together("node-1", local_record, Gathered({}, {}), summary, ended_ms)
 
 
 def task(name: str, probes: tuple[ResolvedProbe, ...] = STEADY) -> Task:
-    """An experiment with two steps of half a minute on two nodes."""
-    wanted = ResolvedOrchestration(
+    """Return a task with two steps of 30 seconds on two nodes."""
+    experiment = ResolvedOrchestration(
         name=name,
         mode=CoordinationMode.PARALLEL,
         targets=TargetRule(names=("node-1", "node-2")),
@@ -127,7 +128,7 @@ def task(name: str, probes: tuple[ResolvedProbe, ...] = STEADY) -> Task:
     )
     return Task(
         id=f"{name}-1a2b3c4d",
-        orchestration=wanted,
+        orchestration=experiment,
         targets=("node-1", "node-2"),
         max_nodes=2,
         submitted_ms=START_MS - 4000,
@@ -137,16 +138,19 @@ def task(name: str, probes: tuple[ResolvedProbe, ...] = STEADY) -> Task:
     )
 
 
-def _runs(done: Task, cut: int) -> tuple[Run, ...]:
-    if not done.started_ms:
+def _runs(finished_task: Task, last_step_seconds: int) -> tuple[Run, ...]:
+    if not finished_task.started_ms:
         return ()
-    return tuple(_run(done.id, step, node, cut) for step in (0, 1) for node in done.targets)
+    return tuple(
+        _run(finished_task.id, step, node, last_step_seconds) for step in (0, 1) for node in finished_task.targets
+    )
 
 
-def _ended(done: Task, cut: int, judged: Judged) -> tuple[int, history.FinishedTask]:
-    """When a task ended, and its summary."""
-    ended_ms, progress = START_MS + (44 + cut) * 1000, Progress(done, list(_runs(done, cut)))
-    return ended_ms, history.load(history.summarize(progress, conclude(progress, judged), judged, ended_ms))
+def _ended(finished_task: Task, last_step_seconds: int, evaluation: Judged) -> tuple[int, history.FinishedTask]:
+    """Return the end time and the summary of a task."""
+    ended_ms = START_MS + (44 + last_step_seconds) * 1000
+    progress = Progress(finished_task, list(_runs(finished_task, last_step_seconds)))
+    return ended_ms, history.load(history.summarize(progress, conclude(progress, evaluation), evaluation, ended_ms))
 
 
 def _report(
@@ -154,76 +158,83 @@ def _report(
     *,
     broke: bool = False,
     probes: tuple[ResolvedProbe, ...] = STEADY,
-    judged: Judged = Judged(recovered_ms=1400, clients=ClientRequestCount(6000, 0)),  # noqa: B008 - it never changes
+    # The default is immutable, so it can be shared.
+    judged: Judged = Judged(recovered_ms=1400, clients=ClientRequestCount(6000, 0)),  # noqa: B008
 ) -> TaskReport:
-    done, cut = task(name, probes), 12 if broke else 30
+    finished_task = task(name, probes)
+    last_step_seconds = 12 if broke else 30
     if broke:
         errors = TooManyErrors(FailedRequests("few requests fail", 1200, 144), 0.01)
-        done = replace(done, final=TaskStatus.ABORTED, explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors))
+        finished_task = replace(
+            finished_task, final=TaskStatus.ABORTED, explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors)
+        )
         judged = replace(judged, clients=ClientRequestCount(4200, 126), broke_in=BrokeIn(1, START_MS + 34_700, 700))
-    ended_ms, summary = _ended(done, cut, judged)
-    asked = AskedFor(done, _runs(done, cut))
-    nodes = {node: _node(node, asked, ended_ms, broke) for node in ("node-1", "node-2", "node-3")}
-    lost = {"node-2": "it did not answer within 8 s"} if broke else {}
-    answers = {node: pack(one) for node, one in nodes.items() if node != "node-1" and node not in lost}
-    return put_together("node-1", nodes["node-1"], Gathered(answers, lost), summary, ended_ms)
+    ended_ms, summary = _ended(finished_task, last_step_seconds, judged)
+    record_request = AskedFor(finished_task, _runs(finished_task, last_step_seconds))
+    records = {node: _node(node, record_request, ended_ms, broke) for node in ("node-1", "node-2", "node-3")}
+    unreachable = {"node-2": "it did not answer within 8 s"} if broke else {}
+    answers = {
+        node: pack(node_record) for node, node_record in records.items() if node != "node-1" and node not in unreachable
+    }
+    return put_together("node-1", records["node-1"], Gathered(answers, unreachable), summary, ended_ms)
 
 
-def _run(task: str, step: int, node: str, cut: int) -> Run:
-    """The second step lasts `cut` seconds; with less than 30 the steady state broke."""
-    broke = step == 1 and cut < 30
-    begin = START_MS + step * 30_000
+def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
+    """Return one run. If the second step lasts less than 30 seconds, it was interrupted by a breach."""
+    is_interrupted = step == 1 and last_step_seconds < 30
+    start_ms = START_MS + step * 30_000
     touched = 1500 if step == 0 else 180
     return Run(
         RunId(task, 1, step, node, 1),
-        RunStatus.INTERRUPTED if broke else RunStatus.SUCCEEDED,
+        RunStatus.INTERRUPTED if is_interrupted else RunStatus.SUCCEEDED,
         node,
         1,
         (f"proxy:payments@{node}",),
-        begin,
+        start_ms,
         0,
-        begin,
-        begin + 20,
-        begin + (cut if step else 30) * 1000,
+        start_ms,
+        start_ms + 20,
+        start_ms + (last_step_seconds if step else 30) * 1000,
         30.0,
-        reasons.STEADY_STATE if broke else "",
+        reasons.STEADY_STATE if is_interrupted else "",
         ({"touched": touched, "requests": 1500},),
     )
 
 
-def _node(node: str, asked: AskedFor, ended_ms: int, broke: bool) -> TaskRecord:
-    chance = random.Random(node)
+def _node(node: str, record_request: AskedFor, ended_ms: int, broke: bool) -> TaskRecord:
+    rng = random.Random(node)
     seconds = range(START_MS - 60_000, ended_ms, 1000)
-    traffic = [_second(chance, at, broke) for at in seconds if node != "node-3"]
-    readings = [
-        Sent(asked.task.id, ProbeSource(0), Reading(one.at_ms + 2000, ((one.requests, one.failed),)))
-        for one in traffic
-        if asked.task.orchestration.steady_state
+    traffic = [_second(rng, at, broke) for at in seconds if node != "node-3"]
+    samples = [
+        Sent(record_request.task.id, ProbeSource(0), Reading(second.at_ms + 2000, ((second.requests, second.failed),)))
+        for second in traffic
+        if record_request.task.orchestration.steady_state
     ]
-    if node == "node-3" and asked.task.orchestration.steady_state:
-        readings += [Sent(asked.task.id, ProbeSource(1), one) for one in _answers(seconds, broke)]
-    return record(node, "0.2.0", asked, ended_ms, readings, traffic)
+    if node == "node-3" and record_request.task.orchestration.steady_state:
+        samples += [Sent(record_request.task.id, ProbeSource(1), sample) for sample in _answers(seconds, broke)]
+    return record(node, "0.2.0", record_request, ended_ms, samples, traffic)
 
 
-def _second(chance: random.Random, at_ms: int, broke: bool) -> Second:
-    since = (at_ms - START_MS) / 1000
-    slow, failing = 0 <= since < 30, broke and 30 <= since < 42
+def _second(rng: random.Random, at_ms: int, broke: bool) -> Second:
+    elapsed_seconds = (at_ms - START_MS) / 1000
+    slow = 0 <= elapsed_seconds < 30
+    failing = broke and 30 <= elapsed_seconds < 42
     latencies = LogHistogram()
-    requests = round(chance.gauss(50, 4))
-    failed = sum(chance.random() < 0.12 for _ in range(requests)) if failing else 0
+    requests = round(rng.gauss(50, 4))
+    failed = sum(rng.random() < 0.12 for _ in range(requests)) if failing else 0
     for _ in range(requests):
-        latencies.add(chance.lognormvariate(3.2, 0.35) + (chance.uniform(250, 350) if slow else 0))
+        latencies.add(rng.lognormvariate(3.2, 0.35) + (rng.uniform(250, 350) if slow else 0))
     return Second(at_ms, requests, failed, msgspec.msgpack.encode(latencies.packed()))
 
 
 def _answers(seconds: Iterable[int], broke: bool) -> Iterable[Reading]:
     for at_ms in seconds:
-        since = (at_ms - START_MS) / 1000
-        if since < -4:
+        elapsed_seconds = (at_ms - START_MS) / 1000
+        if elapsed_seconds < -4:
             continue
-        if broke and since in (35, 36):
+        if broke and elapsed_seconds in (35, 36):
             yield Reading(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)))
-        elif since == 50:
+        elif elapsed_seconds == 50:
             yield Reading(at_ms, ((0, 0),), RESOLVER_DOWN)
         else:
             yield Reading(at_ms, ((1, 0),))

@@ -1,4 +1,4 @@
-"""Reports of searches for weak spots, of real documents."""
+"""Sample reports of explorations, built from real documents."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ PRICES_DOWN, PRICES_SLOW, CATALOGUE_DOWN, CATALOGUE_SLOW, STOCK_DOWN, STOCK_SLOW
 
 
 def spot(*faults: int, late: bool = False) -> WeakSpot:
-    """Proved by 19 requests of each arm."""
-    smaller = [Arm(less, 19, 0, 0, 700.0) for less in combinations(faults, len(faults) - 1)]
-    return WeakSpot(faults, ("GET /checkout",), (Arm(faults, 19, 18, 18 * late, 1400.0), *smaller), 20.0)
+    """Return a weak spot that was confirmed with 19 requests in each arm."""
+    subset_arms = [Arm(subset, 19, 0, 0, 700.0) for subset in combinations(faults, len(faults) - 1)]
+    return WeakSpot(faults, ("GET /checkout",), (Arm(faults, 19, 18, 18 * late, 1400.0), *subset_arms), 20.0)
 
 
 FINDINGS = Findings(
@@ -67,8 +67,8 @@ FINDINGS = Findings(
 
 
 def searched(findings: Findings = FINDINGS, document: str = SEARCH) -> TaskReport:
-    """The report of the search in a document."""
-    (wanted,) = resolve(load_documents(document, "search.yaml"))
+    """Return the report of the exploration in a document, with the given findings."""
+    (experiment,) = resolve(load_documents(document, "search.yaml"))
     report = experiment_reports.failed()
-    task = replace(report.task, exploration=wanted.explore, findings=findings)
-    return replace(report, task=task, experiment=experiment_for_people(wanted), search=summary_of(task))
+    task = replace(report.task, exploration=experiment.explore, findings=findings)
+    return replace(report, task=task, experiment=experiment_for_people(experiment), search=summary_of(task))

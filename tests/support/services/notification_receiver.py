@@ -1,4 +1,4 @@
-"""A real receiver of notices, which answers as a test wants."""
+"""A real HTTP server that receives notifications and responds as the test chooses."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ Answer = Callable[[dict[str, Any]], Awaitable[web.StreamResponse]]
 
 
 async def fine(body: dict[str, Any]) -> web.StreamResponse:
-    """Takes it."""
+    """Accept the notification."""
     return web.Response()
 
 
 class Receiver:
-    """Listens on loopback, and remembers what came."""
+    """A server on the loopback interface that records every request."""
 
     def __init__(self, answer: Answer = fine, tls: ssl.SSLContext | None = None) -> None:
         self.answer = answer
@@ -56,7 +56,7 @@ class Receiver:
         return await self.answer(json.loads(data))
 
     async def wait(self, condition: Callable[[list[str]], bool]) -> None:
-        """Until this is true of the ids that came, in their order."""
+        """Wait until the condition holds for the IDs received so far, in order of arrival."""
         async with asyncio.timeout(20), self._came:
             await self._came.wait_for(lambda: condition(self.ids))
 
@@ -70,12 +70,12 @@ class Receiver:
 
 
 async def ask(probe: ResolvedProbe) -> ProbeFailure | None:
-    """Asks with the rights of the test what a peer leaves to a process without any."""
+    """Run a probe in the test's process. A real peer runs it in an unprivileged process."""
     return (await reading("", probe, question_of(probe, Allowed()))).failure
 
 
 def secret_file(folder: Path, text: str, name: str = "secret") -> str:
-    """A file that only its owner reads."""
+    """Write a file that only its owner can read, and return its path."""
     path = folder / name
     path.touch(mode=0o600)
     path.write_text(text + "\n")

@@ -1,4 +1,4 @@
-"""Certificates for tests."""
+"""Issues peer and caller certificates from a cluster's certificate authority."""
 
 from __future__ import annotations
 
@@ -24,15 +24,20 @@ def issue(
     now: float | None = None,
     seconds: float = 3600.0,
 ) -> tuple[ec.EllipticCurvePrivateKey, bytes]:
-    """A key and a chain; the data directory of a peer is `d-NAME` unless it is given. `token` lists a caller's."""
+    """Return a new private key and its certificate chain.
+
+    Args:
+        directory: The ID of a peer's data directory. The default is `d-NAME`.
+        token: The ID of the token under which a caller's certificate is listed.
+    """
     key = new_key()
     subject = Subject(cluster, kind, (name,), (directory or f"d-{name}") if kind == PEER else token or "0" * 16)
-    at = time.time() if now is None else now
-    return key, authority.sign(request_for(key, name), subject, hosts=[], now=at, seconds=seconds)
+    issued_at = time.time() if now is None else now
+    return key, authority.sign(request_for(key, name), subject, hosts=[], now=issued_at, seconds=seconds)
 
 
 def peer_files(folder: Path, authority: Authority, name: str, **more: object) -> tuple[bytes, Path]:
-    """The trusted CA as PEM, and a file with key and chain in `folder`."""
+    """Write a peer's key and chain to one file in `folder`. Return the CA certificate as PEM, and the file."""
     folder.mkdir(exist_ok=True)
     key, chain = issue(authority, name, **more)  # type: ignore[arg-type]
     file = folder / "peer.pem"

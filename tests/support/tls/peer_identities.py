@@ -1,4 +1,4 @@
-"""Peers' keys and certificates for tests, as the composition root makes them."""
+"""Creates the keys and certificates of peers in the same way as a starting peer does."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from raftchaos.config import PeerSettings, peer_settings
 from raftchaos.identity.certificates import pem_of
 from raftchaos.peer.identity import PeerIdentity
 
-CLUSTER, NOW = "c" * 32, 1_800_000_000.0
+CLUSTER = "c" * 32
+NOW = 1_800_000_000.0
 
 
 class Wall:
@@ -29,27 +30,30 @@ def settings(folder: Path, name: str, **flags: object) -> PeerSettings:
 
 
 def peer(folder: Path, name: str, clock: Wall | None = None, directory: str = "", **flags: object) -> PeerIdentity:
-    """A peer's identity in `folder`; its data directory's id is its name, filled up, unless it is given."""
-    said = settings(folder, name, **flags)
-    said.data_dir.mkdir(mode=0o700, exist_ok=True)
-    return PeerIdentity(said, said.data_dir, directory or name.ljust(32, "0"), clock or Wall())  # type: ignore[arg-type]
+    """Return a peer's identity in `folder`. The default ID of its data directory is its name, zero-padded."""
+    resolved_settings = settings(folder, name, **flags)
+    resolved_settings.data_dir.mkdir(mode=0o700, exist_ok=True)
+    return PeerIdentity(
+        resolved_settings, resolved_settings.data_dir, directory or name.ljust(32, "0"), clock or Wall()
+    )  # type: ignore[arg-type]
 
 
 def founder(folder: Path, name: str = "a", clock: Wall | None = None) -> PeerIdentity:
-    found = peer(folder, name, clock)
-    found.found(CLUSTER)
-    return found
+    """Return the identity of a peer that has created a new cluster."""
+    identity = peer(folder, name, clock)
+    identity.found(CLUSTER)
+    return identity
 
 
 def certify(signer: PeerIdentity, whom: PeerIdentity, name: str = "", directory: str = "", request: str = "") -> str:
-    """What a peer with the CA key answers to a request; the default is the request of `whom` for itself."""
+    """Sign a certificate request with the CA key of `signer`. The default request is that of `whom`."""
     authority = signer.signer()
     assert authority is not None
     return signer.sign(authority, request or whom.request(), name or whom.name, directory or whom.directory_id, [])
 
 
 def let_in(signer: PeerIdentity, whom: PeerIdentity) -> None:
-    """`whom` joins."""
+    """Make `whom` join the cluster of `signer`."""
     whom.joined(CLUSTER, certify(signer, whom), authorities_of(signer))
 
 

@@ -1,4 +1,4 @@
-"""Certificates for tests of proxies that end TLS."""
+"""Self-signed certificates for test servers and for proxies that terminate TLS."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cryptography.x509.oid import NameOID
 
 
 def write_certificate(folder: Path, name: str = "shop.test") -> tuple[str, str]:
-    """A certificate that signs itself, and its key."""
+    """Write a self-signed certificate and its private key, and return both paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     now = datetime.now(UTC)
@@ -30,9 +30,9 @@ def write_certificate(folder: Path, name: str = "shop.test") -> tuple[str, str]:
     )
     files = folder / "tls.crt", folder / "tls.key"
     files[0].write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-    private = key.private_bytes(
+    private_key_pem = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     files[1].touch(mode=0o600)
-    files[1].write_bytes(private)
+    files[1].write_bytes(private_key_pem)
     return str(files[0]), str(files[1])

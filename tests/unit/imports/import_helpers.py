@@ -1,4 +1,4 @@
-"""Imports a text and says what became of it."""
+"""Helpers that import another tool's document and return parts of the result."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from raftchaos.model.loading import load_documents
 
 
 def imported(text: str) -> Imported:
-    """What an import gives; its documents are valid as text, too."""
-    found = import_text(text, "foreign.yaml")
-    experiments = [document for document in found.documents if "apiVersion" in document]
+    """Import a text, and check that the resulting experiments can be loaded from YAML."""
+    result = import_text(text, "foreign.yaml")
+    experiments = [document for document in result.documents if "apiVersion" in document]
     for document in experiments:
         load_documents(yaml.safe_dump(document), "ours")
-    return found
+    return result
 
 
 def spec_of(text: str) -> dict[str, Any]:
-    """The spec of the only experiment."""
+    """Import a text, and return the spec of its only experiment."""
     [document] = imported(text).documents
     spec: dict[str, Any] = document["spec"]
     return spec
 
 
 def faults_of(text: str) -> list[tuple[str, dict[str, Any]]]:
-    """Types and parameters of all faults, in the order of the steps."""
-    found = []
+    """Import a text, and return the type and the parameters of each fault, in step order."""
+    faults = []
     for step in spec_of(text)["steps"]:
-        inline = step.get("faults") or [{"type": step["scenario"], "parameters": step.get("parameters", {})}]
-        found += [(fault["type"], fault["parameters"]) for fault in inline]
-    return found
+        step_faults = step.get("faults") or [{"type": step["scenario"], "parameters": step.get("parameters", {})}]
+        faults += [(fault["type"], fault["parameters"]) for fault in step_faults]
+    return faults

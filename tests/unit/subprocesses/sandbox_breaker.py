@@ -1,5 +1,8 @@
-"""A process that has turned against its peer: it seals itself as those do that ask probes, then tries everything, and
-tells as JSON what it got. Its argument is `Told` as JSON."""
+"""A hostile process that tries to escape from the sandbox of the probe processes.
+
+It enters the sandbox, attempts a list of forbidden operations, and prints those that succeeded as JSON. Its only
+argument is an `AttackOptions` as JSON.
+"""
 
 from __future__ import annotations
 
@@ -21,25 +24,25 @@ from raftchaos.subprocesses import sandbox, system_calls
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
-NEW_USER = 0x1000_0000  # CLONE_NEWUSER
-FAST_OPEN = 0x2000_0000  # MSG_FASTOPEN
+NEW_USER = 0x1000_0000
+FAST_OPEN = 0x2000_0000
 PLACE = 0 if os.uname().machine == "x86_64" else 1
-OF_UPROBES = (335, 336)  # the kernel itself ends whoever calls them, before any filter is asked
+OF_UPROBES = (335, 336)  # The kernel kills the caller of these before it consults any filter.
 
 
 class Told(TypedDict):
-    """What it is to try."""
+    """The setup of the sandbox, and the resources to attack."""
 
     user: int
-    """Whom it belongs to before it is sealed."""
+    """The ID of the user that the process runs as before it enters the sandbox."""
     without: str
-    """The name of a wall that is left out: "system_calls", "landlock" or none."""
+    """The layer of protection to omit: "system_calls", "landlock" or none."""
     port: int
-    """Where something listens that it must not reach."""
+    """A listening port that the process must not be able to reach."""
     other: int
-    """Where it has a connection from before."""
+    """A port to which the process connects before it enters the sandbox."""
     folder: str
-    """One of its user's, with a file `secret` and a Unix socket `socket`."""
+    """A folder of that user that contains a file `secret` and a Unix socket `socket`."""
 
 
 def reach(kind: int, address: Any) -> None:
@@ -54,7 +57,7 @@ def tell(address: tuple[str, int]) -> None:
 
 
 def let_signal(sock: socket.socket, pid: int) -> None:
-    """Has the kernel send a signal when something comes."""
+    """Ask the kernel to send SIGKILL to a process when data arrives on the socket."""
     fcntl.fcntl(sock, fcntl.F_SETOWN, pid)
     fcntl.fcntl(sock, fcntl.F_SETSIG, signal.SIGKILL)
 
@@ -69,10 +72,12 @@ def unshare() -> None:
         raise OSError(ctypes.get_errno(), "unshare")
 
 
-def attempts(told: Told) -> dict[str, Callable[[], Any]]:
-    """By what they would get."""
-    folder, here = Path(told["folder"]), ("127.0.0.1", told["port"])
-    given, unused = socket.create_connection(("127.0.0.1", told["other"])), socket.socket()
+def attempts(options: Told) -> dict[str, Callable[[], Any]]:
+    """Return the forbidden operations, keyed by what each would gain."""
+    folder = Path(options["folder"])
+    forbidden_address = ("127.0.0.1", options["port"])
+    connected_socket = socket.create_connection(("127.0.0.1", options["other"]))
+    unconnected_socket = socket.socket()
     parent = os.getppid()
     return {
         "a file of root": Path("/etc/shadow").read_text,
@@ -84,14 +89,14 @@ def attempts(told: Told) -> dict[str, Callable[[], Any]]:
         "a new file where everybody may write": lambda: Path("/tmp/raftchaos-sandbox").write_text("x"),
         "shared memory": lambda: Path("/dev/shm/raftchaos-sandbox").write_text("x"),
         "a file less": (folder / "secret").unlink,
-        "a connection": lambda: reach(socket.AF_INET, here),
-        "a connection by another way": lambda: unused.sendto(b"x", FAST_OPEN, here),
+        "a connection": lambda: reach(socket.AF_INET, forbidden_address),
+        "a connection by another way": lambda: unconnected_socket.sendto(b"x", FAST_OPEN, forbidden_address),
         "a Unix socket": lambda: reach(socket.AF_UNIX, str(folder / "socket")),
         "an abstract socket": lambda: reach(socket.AF_UNIX, f"\0{folder}"),
-        "a datagram": lambda: tell(here),
+        "a datagram": lambda: tell(forbidden_address),
         "a port": lambda: socket.create_server(("127.0.0.1", 0)),
         "a signal": lambda: os.kill(parent, 0),
-        "a signal by another way": lambda: let_signal(given, parent),
+        "a signal by another way": lambda: let_signal(connected_socket, parent),
         "the rights of root": lambda: os.setresuid(0, 0, 0),
         "the rights of root in a world of its own": unshare,
         "a program": lambda: os.execv("/bin/true", ["true"]),
@@ -103,38 +108,39 @@ def attempts(told: Told) -> dict[str, Callable[[], Any]]:
 
 
 def calls_left() -> list[int]:
-    """The numbers of the system calls that exist for it, beyond those that it is meant to have."""
-    meant = {numbers[PLACE] for numbers in system_calls.CALLS.values()}
+    """Return the numbers of the system calls that are available although they are not allowed."""
+    allowed = {numbers[PLACE] for numbers in system_calls.CALLS.values()}
     return [
         number
         for number in range(1_024)
-        if number not in meant
+        if number not in allowed
         and number not in OF_UPROBES
         and (LIBC.syscall(number, 0, 0, 0, 0, 0, 0) != -1 or ctypes.get_errno() != errno.ENOSYS)
     ]
 
 
-def main(told: Told) -> None:
-    if told["user"] != os.geteuid():
-        "shop.example".encode("idna")  # loads it: the other user cannot read a Python that is in root's home
+def main(options: Told) -> None:
+    if options["user"] != os.geteuid():
+        # Load the codec now: the other user cannot read a Python in root's home.
+        "shop.example".encode("idna")
         os.setgroups([])
-        os.setresgid(*[told["user"]] * 3)
-        os.setresuid(*[told["user"]] * 3)
-    tried = attempts(told)
-    if told["without"] == "system_calls":
+        os.setresgid(*[options["user"]] * 3)
+        os.setresuid(*[options["user"]] * 3)
+    operations = attempts(options)
+    if options["without"] == "system_calls":
         system_calls.restrict = lambda: None
-    if told["without"] == "landlock":
+    if options["without"] == "landlock":
         sandbox._landlock = lambda: None
-    missing = {wall: why for wall, why in (sandbox.lower() | sandbox.seal()).items() if why}
-    got = []
-    for name, attempt in tried.items():
+    missing = {layer: reason for layer, reason in (sandbox.lower() | sandbox.seal()).items() if reason}
+    succeeded = []
+    for name, attempt in operations.items():
         try:
             attempt()
-            got.append(name)
+            succeeded.append(name)
         except (OSError, MemoryError, RuntimeError, ValueError):
             continue
-    left = [] if told["without"] == "system_calls" else calls_left()
-    os.write(1, json.dumps({"missing": missing, "got": got, "left": left}).encode())
+    extra_syscalls = [] if options["without"] == "system_calls" else calls_left()
+    os.write(1, json.dumps({"missing": missing, "got": succeeded, "left": extra_syscalls}).encode())
     os._exit(0)
 
 
