@@ -63,7 +63,9 @@ def _nothing_unusual(response: Anomalies, hours: float) -> str:
     if response.recorded_since is not None:
         seconds = max(0.0, response.now_ms / 1000 - response.recorded_since)
         if seconds < _LOOKED_AT:
-            return f"no anomalies yet, but only {seconds:.0f} s are recorded: each minute is analysed when it is over"
+            return (
+                f"no anomalies yet, but only {seconds:.0f} s are recorded: each minute is analyzed once it is complete"
+            )
         if seconds < hours * 3600:
             return f"no anomalies in the {seconds / 60:.0f} min recorded"
     return f"no anomalies in the last {hours:g} h"
@@ -123,7 +125,7 @@ def health_words(health_score: HealthScore) -> str:
         return "unknown, because no request came through its proxies"
     measured = {factor.component: factor.value for factor in health_score.factors}
     if measured.get("availability") == 0:
-        return f"{health_score.score:.2f} of 100, no answers for {measured['waiting']:.0f} s"
+        return f"{health_score.score:.2f} of 100, no responses for {measured['waiting']:.0f} s"
     # A service that has just recovered still has a low score, so the text names the period. If every request fails, the
     # score covers the time since the failures began instead.
     return f"{health_score.score:.2f} of 100{' in the last minute' if measured.get('errors') != 1 else ''}"

@@ -30,7 +30,7 @@ METRIC = click.argument("metric", metavar="METRIC")
 )
 @client_options
 def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
-    """Forecast the next minutes of a metric, with intervals that hold 80 and 95 % of its readings.
+    """Forecast the next minutes of a metric, with 80 % and 95 % prediction intervals.
 
     \b
     Example:
@@ -59,7 +59,7 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
 )
 @client_options
 def trend(metric: str, since: str | None, until: str | None, peers: str, output: str) -> None:
-    """Show whether a metric rises, falls, stays or swings, how fast, how certain that is, and where it changed.
+    """Show whether a metric is rising, falling, flat or oscillating, with its rate, certainty and change points.
 
     \b
     Example:

@@ -28,10 +28,10 @@ def command() -> None:
     type=click.IntRange(1, limits.PAGE),
     default=limits.PAGE_DEFAULT,
     show_default=True,
-    help="Maximum number of tasks.",
+    help="Maximum number of audit records.",
 )
 @click.option(
-    "--after", metavar="INDEX", type=click.IntRange(0), help="Lines after this Raft index, instead of the newest."
+    "--after", metavar="INDEX", type=click.IntRange(0), help="Show records after this Raft index, not the newest."
 )
 @client_options
 def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
@@ -46,7 +46,7 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
     for line in trail.lines:
         if line.by is None or line.outcome is None:
             if line.gap is not None:
-                rows.add_row(str(line.gap.first), "", "", "", f"nothing is known up to {line.gap.last}", "")
+                rows.add_row(str(line.gap.first), "", "", "", f"records are missing up to {line.gap.last}", "")
             continue
         caller = line.by
         outcome = line.outcome

@@ -64,10 +64,10 @@ def peers_or_own(peers: str, files: Sequence[Path], *, no_start_reason: str = ""
         if _answers(settings.listen):
             if config is not None and socket_of(settings.listen) and not is_locked(settings.data_dir / "lock"):
                 raise Conflict(
-                    f"the peer at {settings.listen} is not the one of {config}: it belongs to another project, "
+                    f"the peer at {settings.listen} does not match {config}: it belongs to another project, "
                     "or was started with another --name or --data-dir",
-                    hint=f"use it all the same with --peer {settings.listen}, write other ports for listen and "
-                    f"raft-listen into {config}, or end it: `kill {pid_of(settings.listen) or 'PID'}`",
+                    hint=f"use it anyway with --peer {settings.listen}, write other ports for listen and "
+                    f"raft-listen into {config}, or stop it: `kill {pid_of(settings.listen) or 'PID'}`",
                 )
             if config is not None and socket_of(settings.listen):
                 _check_proxies(settings, config)
@@ -75,9 +75,11 @@ def peers_or_own(peers: str, files: Sequence[Path], *, no_start_reason: str = ""
         if was_killed(settings.listen):
             raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {start_command}")
         if no_start_reason:
-            raise Unreachable(f"no peer runs, and {no_start_reason}", hint=f"start one: {start_command}")
+            raise Unreachable(f"no peer is running, and {no_start_reason}", hint=f"start one: {start_command}")
         if reason := why_by_hand(settings, config_values):
-            raise Refused(f"no peer runs, and {settings.name} {reason}", hint=f"start it yourself: {start_command}")
+            raise Refused(
+                f"no peer is running, and {settings.name} {reason}", hint=f"start it yourself: {start_command}"
+            )
         _start(settings, config)
     return settings.listen
 
@@ -98,8 +100,8 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     }
     if not configured <= actual:
         raise Conflict(
-            f"the peer at {settings.listen} runs with other proxies than {config}",
-            hint=RunCommand("end it before you run this again", f"kill {pid_of(settings.listen) or 'PID'}"),
+            f"the peer at {settings.listen} is running with proxies that differ from {config}",
+            hint=RunCommand("stop it before you run this again", f"kill {pid_of(settings.listen) or 'PID'}"),
         )
 
 
@@ -212,9 +214,9 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
         raise
     proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     detail = f": {proxy_list}" if proxy_list else ""
-    message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"
+    message = f"started a peer in the background{detail}. It keeps running; to stop it: kill {process.pid}"
     if proxy_list:
-        message += "\nthe proxies end with it, so connect your service directly again first"
+        message += "\nthe proxies stop with it, so first point your service back at its dependencies"
     if settings.listen != DEFAULT_API:
         message += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
     with contextlib.suppress(OSError):

@@ -13,12 +13,12 @@ from raftchaos.cli.output import plain, show
 
 @click.command("backup")
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
-@click.option("--strong", is_flag=True, help="Wait for the leader's state instead of taking the asked peer's own.")
+@click.option("--strong", is_flag=True, help="Wait for the leader's state instead of using the peer's local copy.")
 @client_options
 def command(file: Path, strong: bool, peers: str, output: str) -> None:
     """Save the state of the cluster to FILE, which must not exist: nodes, tasks, history, halts.
 
-    Works without a quorum too, then with what the asked peer has. `raftchaos restore` creates a cluster from it.
+    Without a quorum, it saves the peer's local copy. `raftchaos restore` creates a cluster from it.
 
     \b
     Example:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 def command(listen: str, no_browser: bool, peers: str) -> None:
     """Serve the console on this machine until Ctrl-C, and open it in a browser.
 
-    The browser needs no token: it may do what this user may do. Its requests go to any peer that answers, so
+    The browser needs no token: it may do what this user may do. Its requests go to any reachable peer, so
     the console outlives the loss of a peer. The link works once, for this user only, and expires after five minutes.
 
     \b

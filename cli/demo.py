@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     "port",
     type=click.IntRange(1, 65_535),
     metavar="PORT",
-    help="Only open the shop at this port, with a peer and its proxies, until Ctrl-C: to search for its weak spot.",
+    help="Only run the shop on this port, with a peer and its proxies, until Ctrl-C, so you can explore it.",
 )
 @click.option("--fixed", is_flag=True, help="With --shop: the release without the weak spot.")
 @click.option(
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 )
 @output_option
 def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
-    """Run three peers and a small shop that fails an experiment; repaired, it passes, though the leader is killed.
+    """Run three peers and a small shop that fails an experiment, then passes once fixed, even as the leader is killed.
 
     Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that both verdicts
     are as they should be, the experiment survived the loss of the leader, and no fault was left behind.
@@ -85,7 +85,7 @@ def _keep_shop(port: int, listen: str, fixed: bool) -> None:
         async with open_shop(port, listen, fixed=fixed) as peer:
             say(f"the shop is open: http://127.0.0.1:{port}/checkout")
             say(f"its peer at {listen} has the proxies {ENTRY} (the entry), {', '.join(DEPENDENCIES)}")
-            say("continue in another terminal; Ctrl-C ends all of it")
+            say("continue in another terminal; Ctrl-C stops everything")
             await stay(peer)
 
     with contextlib.suppress(asyncio.CancelledError):
@@ -99,7 +99,7 @@ def _check_free(listen: str) -> None:
     """
     import socket
 
-    hint = f"end what listens there, or set {PEER_VARIABLE}=127.0.0.1:7490 in both terminals"
+    hint = f"stop the program that listens there, or set {PEER_VARIABLE}=127.0.0.1:7490 in both terminals"
     host, port = parse_address(listen)
     if not is_loopback(host):
         raise UsageError(f"found {listen} for the peer of the shop, expected an address on loopback", hint=hint)
@@ -147,7 +147,8 @@ def outcome_parts(outcome: Outcome) -> list[RenderableType]:
     service = outcome.task.service
     failover_lines = [
         f"The leader, {plain(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
-        f"{plain(failover.leader)} led, and {plain(failover.killed)} was back after {failover.restarted_seconds:.1f} s."
+        f"{plain(failover.leader)} took over, and {plain(failover.killed)} "
+        f"was back after {failover.restarted_seconds:.1f} s."
     ]
     if failover.fault_off_seconds is not None:
         failover_lines.append(

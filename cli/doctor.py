@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from raftchaos.first_steps.machine import Check
 
 _PATIENCE: Final = 2.0
-_ASKING: Final = ("commands that ask it",)
+_ASKING: Final = ("commands that contact it",)
 """The features that fail when a peer cannot be called."""
 
 
@@ -38,8 +38,8 @@ _ASKING: Final = ("commands that ask it",)
 def command(config: Path | None, peers: str, output: str) -> int:
     """Show what a peer needs on this machine, what does not work without it, and how to fix it. Changes nothing.
 
-    Checks as the current user; root can do more. Exit code 0: a peer can run here, and those that --peer
-    names answer, even if some faults do not work; 5: something failed.
+    Checks as the current user; root can do more. Exit code 0: a peer can run here, and those named by --peer
+    respond, even if some faults do not work; 5: something failed.
 
     \b
     Examples:

@@ -41,10 +41,10 @@ async def look_at_searches(
             continue
         if not preview.asked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
             requirement = "an approval" if preview.asked else "the role operator"
-            say(f"note: {document.name} does not look at the traffic: that is a task, which needs {requirement}")
+            say(f"note: {document.name} does not observe the traffic: that takes a task, which needs {requirement}")
             continue
         with_load = ", with its load" if preview.load else ""
-        say(f"{document.name}: looking for up to a minute without any fault{with_load}")
+        say(f"{document.name}: observing traffic for up to a minute without any fault{with_load}")
         (observations[preview.name],) = await see_through(client, _look(client, document), _PATIENCE, [])
     return observations
 
@@ -72,7 +72,7 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
         nodes = [run.node for run in step.runs if run.node != ANYBODY]
         unassigned = len(step.runs) - len(nodes)
         if unassigned:
-            nodes.append(f"the first {unassigned} to ask" if unassigned > 1 else "the first to ask")
+            nodes.append(f"the first {unassigned} available" if unassigned > 1 else "the first available")
         rows.add_row(
             plain(step.name),
             plain("; ".join(given(fault) for fault in step.faults)),
@@ -86,7 +86,7 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
         for node, activities in step.deeds.items():
             parts.append(f"{plain(step.name)} on {plain(node)}: {plain(activities)}")
     for load in preview.load:
-        rate_and_target = f"{load.requests_per_second:g} requests a second, {load.target}"
+        rate_and_target = f"{load.requests_per_second:g} requests per second, {load.target}"
         parts.append(plain(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))
     if observation:
         parts += _look_parts(observation, preview.deadline_seconds)
@@ -101,7 +101,7 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
 
 def _look_parts(observation: TaskView, deadline_seconds: float) -> list[RenderableType]:
     if observation.findings is None or not observation.started_ms:
-        return [f"[yellow]it could not look at the traffic:[/] {plain(verdict_words(observation))}"]
+        return [f"[yellow]it could not observe the traffic:[/] {plain(verdict_words(observation))}"]
     parts = search_parts(observation)
     if (observation.findings.remaining_seconds or 0) > deadline_seconds:
         parts.append(

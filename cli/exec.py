@@ -37,8 +37,8 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
     This applies to the services of all proxies with `--certificate auto`. Their names resolve to the proxies, whose
     certificates the program trusts. Its other connections, and other programs, do not change.
 
-    A proxy without a certificate is found, too, if it has a loopback address for itself and the port of its service. It
-    relays TLS unread, so that the program sees the service's own certificate; faults of connections work.
+    A proxy without a certificate is also used if it has its own loopback address and the same port as its service. It
+    passes TLS through, so the program sees the service's own certificate; connection-level faults still work.
 
     \b
     Examples:
@@ -56,7 +56,7 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
     ]
     if not usable_proxies:
         raise NotFound(
-            "the peer has no proxy that programs can find in place of a service",
+            "the peer has no proxy that can transparently replace a service",
             hint="`raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto`",
         )
     hosts: dict[str, str] = {}

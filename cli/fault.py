@@ -42,7 +42,7 @@ def command() -> None:
 def types(name: str | None, output: str) -> None:
     """List the fault types and scenarios, or explain the fault type NAME.
 
-    Asks no peer: "here" says whether this machine and user have what the fault needs. Scenarios are the built-in ones.
+    Needs no peer: "here" says whether this machine and user have what the fault needs. Scenarios are the built-in ones.
 
     \b
     Examples:
@@ -74,7 +74,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     They are compared with the node's undo journal. "missing" is in the journal but not active, "leftOver" is active but
     not in the journal, "dormant" is a pulse that is off right now. A fault that cannot be read back, such as that of a
     plug-in, is listed from the journal alone. The exit code is 6 if a fault is left over, else 4 if a node did not
-    answer.
+    respond.
 
     \b
     Example:
@@ -88,7 +88,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
         touched = fault.effect.get(TOUCHED, "-")
         mark = {"": "active", SeenFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
         rows.add_row(*cells, "yes" if fault.journal else "no", plain(mark), str(touched))
-    error_lines = [f"{plain(node)} did not answer: {plain(problem)}" for node, problem in errors_by_node.items()]
+    error_lines = [f"{plain(node)} did not respond: {plain(problem)}" for node, problem in errors_by_node.items()]
     data = {"faults": [{"node": node, **builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
     if active_faults:
         show(output, data, rows, *error_lines)
@@ -224,7 +224,7 @@ def _revert_by_hand(data_dir: Path | None, output: str) -> None:
         failed_share = f"{len(outcome.left)} of {len(outcome.reverted) + len(outcome.left)} runs"
         raise RevertFailed(
             f"{failed_share} could not be reverted, or not recorded as reverted:{reasons}",
-            hint="fix what is named there and run the command again",
+            hint="fix these problems and run the command again",
             details=data,
         )
     show(output, data, *([f"{plain(run)} is reverted" for run in outcome.reverted] or ["there were no active faults"]))

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 ENDINGS = (".yaml", ".yml", ".json")
 _OURS = b"raftchaos.io/"
 """The `apiVersion` prefix that every raftchaos document contains, and a peer's configuration does not."""
-_FIRST = "write first experiments with `raftchaos init`"
+_FIRST = "create your first experiments with `raftchaos init`"
 
 FILES = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
 
@@ -79,7 +79,7 @@ def read_documents(
         from raftchaos.model.problems import spelling_hint
 
         raise UsageError(
-            f"found --set {name}, which is no variable of the files", hint=spelling_hint(name, variable_names)
+            f"found --set {name}, but the files define no such variable", hint=spelling_hint(name, variable_names)
         )
     _warn(documents)
     return documents
@@ -114,7 +114,7 @@ def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
                 if experiments_folder.is_dir()
                 else _FIRST
             )
-            raise UsageError(f"{file} has the settings of a peer, and no experiment", hint=hint)
+            raise UsageError(f"{file} contains peer settings, not an experiment", hint=hint)
 
 
 def _settings(settings: Sequence[str]) -> dict[str, str]:

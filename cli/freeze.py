@@ -20,7 +20,7 @@ MOMENT = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-
 
 @click.group("freeze", cls=Noun)
 def command() -> None:
-    """Add, list and remove times in which no experiment starts; running ones continue."""
+    """Add, list and remove periods in which no experiment starts; running ones continue."""
 
 
 @command.command("add")
@@ -43,7 +43,7 @@ def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: 
 @command.command("list")
 @client_options
 def list_(peers: str, output: str) -> None:
-    """List the times in which no experiment starts.
+    """List the periods in which no experiment starts.
 
     \b
     Example:

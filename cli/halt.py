@@ -17,7 +17,7 @@ from raftchaos.hints import RunCommand
 def command(reason: str, peers: str, output: str) -> None:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 
-    Works without a quorum too: the asked peer reverts its own faults and notifies all peers that it reaches. If the
+    Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
     network is split, name several peers with --peer.
 
     \b

@@ -31,7 +31,7 @@ _PEER: Final = """\
 # Your service connects to `listen` instead of `upstream`, and only while this peer runs.
 """
 _EXPERIMENT: Final = """\
-# {question} See it: raftchaos run {file} --wait
+# {question} Run it: raftchaos run {file} --wait
 """
 _HARD: Final = """\
 # If it cannot continue, check only whether it recovers by itself: add `during: [before, after]` to the probe.
@@ -206,7 +206,7 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, sea
         "",
         f"1. {first_step}:",
         f"     {start_command}",
-        "2. Let your service connect to them, and restart it:",
+        "2. Point your service at them, and restart it:",
         *(f"     {instead(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in peer.proxies),
         "3. See whether it survives:",
         f"     {commands[1]}",
@@ -214,7 +214,7 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, sea
     ]
     if peer.entry:
         search = f"raftchaos run {shlex.quote(str(files[-1]))}"
-        lines += ["4. See what a search for weak spots would meet, then start it:"]
+        lines += ["4. See what a search for weak spots would cover, then start it:"]
         lines += [f"     {search} --dry-run", f"     {search} --wait"]
     elif search_command:
         lines += [

@@ -33,7 +33,7 @@ def ask_service() -> tuple[Service, Seen]:
         entered = _asked("   address", read_service, previous_address)
         service, response = asyncio.run(look(entered))
         description = (
-            f"it answers {response.status} in {response.milliseconds:.0f} ms" if response.status else response.problem
+            f"it returned {response.status} in {response.milliseconds:.0f} ms" if response.status else response.problem
         )
         _say(f"   now: {description}")
         address = format_address(entered.host, entered.port) if entered.guessed else entered.url
@@ -55,7 +55,7 @@ def ask_dependencies(service: Service) -> list[tuple[str, str]]:
         connection = f"{user} is connected" if user else ""
         _say(f"   {number}  {dependency.address:<21} {dependency.service:<13} {connection}".rstrip())
     if not suggestions:
-        _say("   Nothing is connected now. Type where it connects to, such as 127.0.0.1:6379 or db.example:5432.")
+        _say("   Nothing is connected now. Enter the addresses it uses, such as 127.0.0.1:6379 or db.example:5432.")
     default = ",".join(str(number) for number, dependency in enumerate(suggestions, 1) if dependency.own)
     label = "numbers, or HOST:PORT, with commas" if suggestions else "HOST:PORT, with commas"
     return _asked(f"   {label}", lambda text: _chosen(text, suggestions), default or None)
@@ -75,7 +75,7 @@ def ask_healthy(service: Service, response: Seen, status: str | None) -> Healthy
     _say("3. When is the service healthy?")
     if service.url and status is None:
         default_status = str(response.status) if 200 <= response.status < 400 else "2xx"
-        expected_status = _asked("   status of the answer", read_status, default_status)
+        expected_status = _asked("   expected HTTP status", read_status, default_status)
     else:
         expected_status = read_status(status or "2xx")
     max_ms = click.prompt("   maximum response time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)

@@ -95,7 +95,7 @@ def _token(file: Path | None) -> str:
     if not token:
         raise UsageError(
             "found no token",
-            hint=f"say --token-file FILE, set {TOKEN_VARIABLE}, or pipe it in; `raftchaos token create NAME` on a "
+            hint=f"pass --token-file FILE, set {TOKEN_VARIABLE}, or pipe it in; `raftchaos token create NAME` on a "
             "peer's machine makes one",
         )
     return token

@@ -58,7 +58,7 @@ MORE: dict[str, str] = {
     "node": "List, show, drain, promote and remove nodes; create a cluster from a survivor.",
     "schedule": "List, show, suspend, resume, trigger and delete scheduled experiments.",
     "scenario": "List and show the experiments that come with raftchaos.",
-    "freeze": "Add, list and remove times in which no experiment starts.",
+    "freeze": "Add, list and remove periods in which no experiment starts.",
     "template": "Print an example document to start from.",
     "import": "Translate experiments of Chaos Mesh, mockforge.io and toxiproxy.",
     "analytics": "Show anomalies, trends, forecasts and health.",
@@ -68,7 +68,7 @@ MORE: dict[str, str] = {
     "token": "Create, list and revoke tokens for callers and joining peers.",
     "login": "Store a token for a cluster on another machine.",
     "ca": "Show and replace the certificate authority of the cluster.",
-    "audit": "Show and verify the audit trail.",
+    "audit": "Show the audit trail.",
     "backup": "Save the state of the cluster to a file.",
     "restore": "Create a new cluster of one peer from a saved state.",
     "version": "Show the version.",
@@ -152,7 +152,7 @@ def cli() -> None:
 
     \b
     Examples:
-      raftchaos init                       write first experiments for your service
+      raftchaos init                       write the first experiments for your service
       raftchaos run experiment.yaml --wait
       raftchaos halt                       revert every fault at once
     """
@@ -225,7 +225,7 @@ def _run(args: list[str]) -> int:
         return EXIT_INTERRUPTED
     except OSError as error:
         if error.errno == errno.ENOSPC and _raised_by_writing(error):  # Click writes its help directly.
-            raise OutputFailed(f"the answer could not be written to stdout: {error.strerror}") from error
+            raise OutputFailed(f"the output could not be written to stdout: {error.strerror}") from error
         if error.filename is None:
             raise
         raise MachineUnusable(f"cannot use {error.filename}: {error.strerror}") from error

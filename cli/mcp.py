@@ -16,7 +16,7 @@ from raftchaos.errors import UsageError
 def command(allow_run: bool, peers: str) -> None:
     """Serve the Model Context Protocol on stdin and stdout, until stdin is closed.
 
-    A program that speaks it can list, explain, validate, preview and watch, as the user who is logged in here. It
+    An MCP client can list, explain, validate, preview and watch, as the user who is logged in here. It
     needs the extra `raftchaos[mcp]`.
 
     \b
@@ -33,7 +33,9 @@ def command(allow_run: bool, peers: str) -> None:
     except ImportError as error:
         if str(error.name).partition(".")[0] != "mcp":
             raise
-        raise UsageError("found no package mcp of version 2 or later", hint="pip install 'raftchaos[mcp]'") from None
+        raise UsageError(
+            "the package mcp (version 2 or later) is not installed", hint="pip install 'raftchaos[mcp]'"
+        ) from None
     packages.load()
     peer_addresses, credentials = credentials_for(peers)
 

@@ -43,7 +43,7 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
         with contextlib.suppress(RaftchaosError):
             if proxy_hints := await unused(client, view) or await _bypassed(client, view):
                 return proxy_hints
-        return ["the fault touched nothing: let your service use what it hits (see `raftchaos proxy list`)"]
+        return ["the fault touched nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
     if category is ReasonCategory.NOT_WELL:
         errors_before = await initial_errors
         errors_after = await _failures(client)
@@ -62,7 +62,7 @@ async def _bypassed(client: Client, view: TaskView) -> list[str]:
     )
     proxy_names = [name for step in ineffective_steps for fault in step.faults for name in fault.common.proxies]
     return [
-        f"the fault at the proxy {proxy.name} touched nothing: let your service connect to "
+        f"the fault at the proxy {proxy.name} touched nothing: point your service at "
         f"{instead(proxy.listen, proxy.upstream)}, and probe a page that needs it"
         for proxy in await client.proxies()
         if proxy.name in proxy_names and not (proxy.stats and proxy.stats.active) and not proxy.own_certificate

@@ -91,10 +91,10 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
     if undo:
         allowance = "runs again"
     elif wait:
-        allowance = "no new runs, and has none"
+        allowance = "no new runs, and has no active runs"
     else:
         allowance = "no new runs"
-    show(output, node, f"{plain(name)} is given {allowance}")
+    show(output, node, f"{plain(name)} accepts {allowance}")
 
 
 @command.command("promote")

@@ -33,7 +33,7 @@ def crds_command() -> None:
     "namespaces",
     multiple=True,
     metavar="NAME",
-    help="Look at this namespace only; may be given several times. Default: all.",
+    help="Watch only this namespace; may be given several times. Default: all.",
 )
 @click.option(
     "--listen",
@@ -47,8 +47,8 @@ def crds_command() -> None:
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
     help="Folder with "
-    "tls.crt and tls.key for --listen, of cert-manager for instance; default: the operator creates them, and "
-    "registers it at the API server.",
+    "tls.crt and tls.key for --listen, such as from cert-manager; default: the operator creates them, and "
+    "registers them with the API server.",
 )
 @click.option(
     "--protect",

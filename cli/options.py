@@ -115,7 +115,7 @@ def peer_option(function: F) -> F:
         show_default=True,
         show_envvar=True,
         callback=apply_insecure,
-        help="API addresses of peers, tried in turn.",
+        help="API addresses of peers, tried in order.",
     )(insecure_option(function))
 
 

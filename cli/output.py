@@ -176,14 +176,14 @@ def stdout() -> Iterator[TextIO]:
         OutputFailed: Writing failed for another reason.
     """
     if sys.stdout is None:
-        raise OutputFailed("stdout is closed, so the answer cannot be shown")
+        raise OutputFailed("stdout is closed, so the output cannot be shown")
     try:
         yield sys.stdout
         sys.stdout.flush()
     except BrokenPipeError:
         raise OutputClosed from None
     except OSError as error:
-        raise OutputFailed(f"the answer could not be written to stdout: {error.strerror}") from error
+        raise OutputFailed(f"the output could not be written to stdout: {error.strerror}") from error
 
 
 def builtins(data: Any) -> Any:

@@ -74,9 +74,7 @@ from raftchaos.config import (
     type=click.Path(),
     help="Certificate from your own CA, with --tls-key and --tls-ca; the cluster then creates none.",
 )
-@click.option(
-    "--tls-key", metavar="FILE", type=click.Path(), help="Its key; only the peer's user may be able to read it."
-)
+@click.option("--tls-key", metavar="FILE", type=click.Path(), help="Its key; must be readable only by the peer's user.")
 @click.option("--tls-ca", metavar="FILE", type=click.Path(), help="The CA; it must be used for this cluster only.")
 @click.option(
     "--metrics-allow",
@@ -93,7 +91,7 @@ from raftchaos.config import (
     "--config",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="YAML with the names of these flags and `proxies: [{name, listen, upstream}]`, `notifiers`; flags win.",
+    help="YAML with the names of these flags and `proxies: [{name, listen, upstream}]`, `notifiers`; flags override.",
 )
 @click.option("--for-run", is_flag=True, hidden=True, help="`raftchaos run` starts it, and submits at once.")
 def command(config: Path | None, for_run: bool, **flags: object) -> int:

@@ -40,7 +40,7 @@ def list_(peers: str, output: str) -> None:
         rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
     certificate_warnings = [
         f"clients refused the certificate of {plain(proxy.name)} {count} {'times' if count > 1 else 'time'}; "
-        f"connections passed on unread: {proxy.stats.unread}"
+        f"connections passed through encrypted: {proxy.stats.unread}"
         for proxy in proxies
         if proxy.stats and (count := proxy.stats.distrusted)
     ]
@@ -128,7 +128,7 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     """As an init container: let faults read and change the HTTPS calls of this pod to HOST.
 
     Makes a certificate for each host, which only this pod trusts. The folder `trusted` of the volume gets them with the
-    public CAs, for the application. Needs no privileges and asks no peer.
+    public CAs, for the application. Needs no privileges and no peer.
 
     \b
     Example:
@@ -157,4 +157,4 @@ def remove(name: str, peers: str, output: str) -> None:
       raftchaos proxy remove payments
     """
     ask(peers, lambda client: client.remove_proxy(name))
-    show(output, {"removed": name}, f"the proxy {plain(name)} is gone")
+    show(output, {"removed": name}, f"the proxy {plain(name)} was removed")

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     "weak_spot_number",
     type=click.IntRange(min=1),
     metavar="N",
-    help="In place of the report: an experiment that shows weak spot N of a search again, on stdout.",
+    help="In place of the report: an experiment that reproduces weak spot N of a search, on stdout.",
 )
 @peer_option
 def command(

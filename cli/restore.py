@@ -29,7 +29,7 @@ from raftchaos.files import absolute
     show_default=True,
     help="The --raft-listen that the peer will be started with.",
 )
-@click.option("--advertise", metavar="HOST", help="Host under which others reach it; default: as it listens.")
+@click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: its listen host.")
 @output_option
 def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, advertise: str | None, output: str) -> None:
     """Create a new cluster of one peer in an empty folder, from the state that `raftchaos backup` saved in FILE.

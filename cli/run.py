@@ -46,7 +46,7 @@ SEVERITY = (0, 4, 1, 6)
     "--dry-run",
     is_flag=True,
     help="Only show which nodes and runs would be touched. A search for weak "
-    "spots also looks for up to a minute, with its load and without any fault.",
+    "spots also observes traffic for up to a minute, with its load and without any fault.",
 )
 @client_options
 def command(

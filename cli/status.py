@@ -22,11 +22,11 @@ _POLL: Final = 0.2
 
 
 @click.command("status")
-@click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the asked peer's own.")
+@click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the peer's local copy.")
 @click.option("--wait", is_flag=True, help="Wait for a peer that is starting, at most a minute.")
 @client_options
 def command(strong: bool, wait: bool, peers: str, output: str) -> None:
-    """Show the leader, the quorum, the nodes and halts, as the first peer that answers sees them.
+    """Show the leader, the quorum, the nodes and halts, as the first reachable peer sees them.
 
     \b
     Examples:
@@ -58,7 +58,7 @@ def summary(status: Status) -> list[Any]:
     rows = table("", "")
     rows.show_header = False
     rows.add_row("cluster", plain(status.cluster))
-    rows.add_row("asked", f"{plain(status.name)} ({plain(status.role)}, {plain(status.version)})")
+    rows.add_row("peer", f"{plain(status.name)} ({plain(status.role)}, {plain(status.version)})")
     if status.insecure:
         rows.add_row("insecure", "[red]yes: no TLS, and anyone who can connect to a peer controls it[/]")
     rows.add_row("leader", f"{plain(status.leader)} in term {status.term}")

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     help="Data directory of the survivor; optional if this machine has only one.",
 )
 @click.option("--name", metavar="NAME", help="Name of the survivor, for the default of --data-dir.")
-@click.option("--yes-i-understand", "confirmed", is_flag=True, help="Do not ask.")
+@click.option("--yes-i-understand", "confirmed", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed: bool, output: str) -> None:
     """Create a new cluster from one survivor, when the majority of the voters is lost for good.
@@ -85,4 +85,4 @@ def _ask_twice(candidate: Candidate) -> None:
     except click.Abort:  # There is no user to answer.
         confirmed = False
     if not confirmed:
-        raise Refused("nothing was changed", hint="--yes-i-understand does not ask")
+        raise Refused("nothing was changed", hint="--yes-i-understand skips the confirmation")

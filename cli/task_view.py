@@ -37,7 +37,7 @@ UNSEEN = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
 ASK = "add `steadyState` to the experiment to get a verdict"
 _HELD = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 _WAITS = {
-    TaskStatus.PENDING: "checking that the service is healthy, and waiting for its turn",
+    TaskStatus.PENDING: "checking that the service is healthy, and waiting to start",
     TaskStatus.RECOVERING: "its faults are reverted; waiting for the service to recover",
 }
 _PHASES = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}

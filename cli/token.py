@@ -71,8 +71,12 @@ def create(
       raftchaos token create ci --role operator
       raftchaos token create --join --single
     """
-    if join is (name is not None) or (single and not join):
-        raise UsageError("found neither a NAME nor --join, or both", hint="give one of them")
+    if single and not join:
+        raise UsageError("--single applies only to join tokens", hint="use `--join --single` without a NAME")
+    if join and name is not None:
+        raise UsageError("found both a NAME and --join", hint="give only one of them")
+    if not join and name is None:
+        raise UsageError("found neither a NAME nor --join", hint="give one of them")
     if certificate is not None:
         if name is None:
             raise UsageError("found --certificate and --join, expected one of them")
@@ -105,7 +109,7 @@ def _certificate(name: str, role: Role, lifetime: float | None, file: Path, peer
     from raftchaos.identity.certificates import key_bytes, new_key, request_for
 
     if file.exists():
-        raise Conflict(f"{file} exists already", hint="name another file")
+        raise Conflict(f"{file} already exists", hint="name another file")
     key = new_key()
 
     issued = ask(peers, lambda client: client.create_certificate(name, role, request_for(key, name).decode(), lifetime))

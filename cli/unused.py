@@ -40,11 +40,11 @@ async def unused(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
     warnings = []
     for name in sorted(unused_names):
         proxy = local_proxies.get(name)
-        advice = f": let your service connect to {instead(proxy.listen, proxy.upstream)}" if proxy else ""
+        advice = f": point your service at {instead(proxy.listen, proxy.upstream)}" if proxy else ""
         if proxy and proxy.own_certificate:
             advice = ": start your service with `raftchaos exec`"
         if not (proxy and proxy.stats and proxy.stats.active):  # An idle service keeps its connections open.
-            warnings.append(f"nobody uses the proxy {name} yet{advice}")
+            warnings.append(f"no client has connected to the proxy {name} yet{advice}")
     return warnings
 
 

@@ -185,7 +185,9 @@ async def _begun(submission: Awaitable[list[TaskView]]) -> list[TaskView]:
     except RaftchaosError:
         return []
     except asyncio.CancelledError:
-        say("the peer had not answered yet, and may begin the experiment; to see whether it did: `raftchaos task list`")
+        say(
+            "the peer had not responded yet, and may start the experiment; to see whether it did: `raftchaos task list`"
+        )
         raise
 
 
@@ -203,7 +205,7 @@ async def end(client: Client, tasks: Sequence[str], *, success_suffix: str = "")
     pending = list(tasks)
     lost_nodes = set[str]()
     try:
-        say(f"cancelling {', '.join(tasks)} and reverting all faults (Ctrl-C again leaves within {_LAST:g} s)")
+        say(f"cancelling {', '.join(tasks)} and reverting all faults (press Ctrl-C again to exit within {_LAST:g} s)")
         for task in tasks:
             await client.cancel(task, reason="the command that started it has ended")
         for task in tasks:

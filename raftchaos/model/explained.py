@@ -12,7 +12,7 @@ _EXPLAINED: Final[dict[str, str]] = {
     InterruptReason.NOT_WELL: "the service was not healthy before the first fault, so none was injected",
     InterruptReason.UNKNOWN: "it is unknown whether the service is healthy",
     InterruptReason.BROKE: "the service did not survive it",
-    InterruptReason.LEASE: "the node could not reach a majority, so its faults ended by themselves",
+    InterruptReason.LEASE: "the node could not reach a majority, so its faults were reverted automatically",
     InterruptReason.NODE_FAILED: "the node failed, or could not reach a majority",
     InterruptReason.RESTART: "its peer was restarted",
     InterruptReason.STEP_FAILED: "a step failed",

@@ -8,28 +8,28 @@ from typing import Final, assert_never
 from raftchaos.model import probe_failures as failures
 from raftchaos.model.probe_failures import PendingOperation, ProbeFailure, truncate_text
 
-_SIMPLIFY: Final = "expected a simpler expression or a shorter answer"
-_PAGINATED: Final = "its answer is only one page; with {record} in it each is asked for"
+_SIMPLIFY: Final = "expected a simpler expression or a shorter response"
+_PAGINATED: Final = "its response is paginated; put {record} in it to read each record separately"
 _PENDING_OPERATIONS: Final[Mapping[PendingOperation, str]] = {
-    "secret": "the reading of a secret has not ended",
-    "certificates": "the reading of its certificates has not ended",
-    "dns": "the lookup of its name has not ended",
-    "monitoring": "the monitoring did not answer in time",
-    "kubernetes": "the question to the API server has not ended",
-    "processes": "the look at the processes has not ended",
-    "file": "the reading of the file has not ended",
+    "secret": "still reading a secret",
+    "certificates": "still reading its certificates",
+    "dns": "still resolving its host name",
+    "monitoring": "still waiting for the monitoring system",
+    "kubernetes": "still waiting for the API server",
+    "processes": "still listing processes",
+    "file": "still reading the file",
     "cpu": "this machine is too busy to measure",
 }
 _COUNTED_SUBJECTS: Final = {
-    "processes": "such processes",
+    "processes": "matching processes",
     "readyPods": "ready pods",
     "unreadyPods": "pods that are not ready",
-    "restarts": "restarts of containers",
+    "restarts": "container restarts",
 }
 
 
 def describe_failure(failure: ProbeFailure) -> str:
-    """Return a clause that says what went wrong, such as "found the status 502, expected 200".
+    """Return a clause that says what went wrong, such as "got status 502, expected 200".
 
     It begins in lower case and has no full stop, so that it fits into a longer sentence. It has at most
     `MAX_TEXT_BYTES`, and it may quote a response: escape it as any untrusted text.
@@ -40,7 +40,7 @@ def describe_failure(failure: ProbeFailure) -> str:
 def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat case for each kind
     match failure:
         case failures.ResponseTimeout():
-            return f"no answer within {failure.timeout_seconds:g} s"
+            return f"no response within {failure.timeout_seconds:g} s"
         case failures.ConnectRefused():
             return "cannot connect to it: Connection refused"
         case failures.HostNotFound():
@@ -52,17 +52,15 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case failures.TlsHandshakeFailed():
             return f"its certificate is not trusted, or TLS failed: {failure.verify_error or 'not TLS'}"
         case failures.TunnelRejected():
-            return f"the proxy on the way to it answers {failure.status}"
+            return f"the intermediate proxy returned status {failure.status}"
         case failures.InvalidHttpResponse():
-            return "what it answered is not HTTP, or too long a head"
+            return "its response is not HTTP, or its headers are too long"
         case failures.ClosedWithoutResponse():
-            return "the connection ended without an answer"
+            return "the connection was closed without a response"
         case failures.ConnectionBroken():
             return f"the connection failed ({failure.error_type})"
         case failures.SlowResponse():
-            return (
-                f"found an answer after {failure.elapsed_ms:.0f} ms, expected one in less than {failure.limit_ms:g} ms"
-            )
+            return f"the response took {failure.elapsed_ms:.0f} ms, expected less than {failure.limit_ms:g} ms"
         case failures.UnexpectedStatus():
             return _describe_status(failure)
         case failures.HeaderMismatch():
@@ -79,7 +77,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case failures.JsonValueMismatch():
             return f"found {failure.actual} at {failure.path}, expected {failure.expected}"
         case failures.UnexpectedExitCode():
-            return f'found the exit code {failure.actual} and "{failure.output}", expected {failure.expected}'
+            return f'got exit code {failure.actual} with output "{failure.output}", expected {failure.expected}'
         case failures.CountOutOfRange():
             return f"found {failure.actual} {_COUNTED_SUBJECTS[failure.subject]}, expected {_describe_range(failure)}"
         case failures.FileMissing():
@@ -100,15 +98,15 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case failures.UnexplainedAnomaly():
             return failure.summary
         case failures.MeasurementTimeout():
-            return f"no answer within {failure.timeout_seconds:g} s: {_PENDING_OPERATIONS[failure.waiting_for]}"
+            return f"no result within {failure.timeout_seconds:g} s: {_PENDING_OPERATIONS[failure.waiting_for]}"
         case failures.UnsupportedProbe():
-            return "this peer's release does not know such a probe: upgrade it"
+            return "this peer's version does not support this type of probe: upgrade it"
         case failures.AddressForbidden() | failures.HealthScoreUnavailable():
             return failure.reason
         case failures.LocalNetworkError():
-            return f"this machine cannot ask: {failure.error}"
+            return f"this machine cannot send the request: {failure.error}"
         case failures.ResolverFailed():
-            return f"its name cannot be looked up: {failure.error}"
+            return f"the DNS lookup failed: {failure.error}"
         case failures.CertificatesUnreadable():
             return f"cannot read certificates from {failure.path or 'this machine'}: {failure.error}"
         case failures.SecretUnavailable():
@@ -120,11 +118,11 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case failures.HelperFailed():
             return failure.error
         case failures.ProbeProcessUnresponsive():
-            return "the probe process did not answer in time"
+            return "the probe process did not respond in time"
         case failures.ProbeCrashed():
-            return f"it could not be asked: {failure.error}"
+            return f"the probe could not run: {failure.error}"
         case failures.EvaluationTimeout():
-            return f"the answer was not searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY}"
+            return f"the response could not be searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY}"
         case failures.PatternTooExpensive():
             return f"{failure.error}, {_SIMPLIFY}"
         case failures.BodyPartlySearched():
@@ -132,46 +130,42 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case failures.JsonBodyTooLarge():
             return f"found a body of more than {failure.limit_bytes:,} bytes, expected a shorter one for jsonPath"
         case failures.MonitoringUnreachable():
-            return f"the monitoring does not answer: {_describe(failure.cause)}"
+            return f"the monitoring system is unreachable: {_describe(failure.cause)}"
         case failures.MonitoringResponseTooLarge():
-            return f"the monitoring answered with more than {failure.limit_bytes:,} bytes, expected fewer"
+            return f"the monitoring system returned more than {failure.limit_bytes:,} bytes, expected fewer"
         case failures.InvalidMonitoringResponse():
-            return (
-                f'found "{failure.body}" (status {failure.status}), '
-                "expected the JSON of a Prometheus or an Alertmanager"
-            )
+            return f'found "{failure.body}" (status {failure.status}), expected JSON from Prometheus or Alertmanager'
         case failures.QueryRejected():
-            return f"the monitoring answered with an error: {failure.error}"
+            return f"the monitoring system returned an error: {failure.error}"
         case failures.UnsupportedResultType():
-            return f"the query gives a {failure.result_type}, expected a scalar or an instant vector"
+            return f"the query returned a {failure.result_type}, expected a scalar or an instant vector"
         case failures.EmptyQueryResult():
-            return "the query finds no series, expected at least one; `or vector(0)` says what none means"
+            return "the query returned no series, expected at least one; add `or vector(0)` to treat that as 0"
         case failures.NonNumericSample(sample="histogram"):
-            return f"the query gives a histogram{_label_suffix(failure.labels)}, expected numbers"
+            return f"the query returned a histogram{_label_suffix(failure.labels)}, expected numbers"
         case failures.NonNumericSample():
             return (
-                f"the query gives NaN{_label_suffix(failure.labels)}, "
-                "expected a number: perhaps nothing was there to divide by"
+                f"the query returned NaN{_label_suffix(failure.labels)}, expected a number: it may have divided by zero"
             )
         case failures.AlertRuleMissing():
-            return f"the monitoring has no alert {' and no '.join(failure.names)}, expected the name of a rule"
+            return f"the monitoring system has no alert {' and no '.join(failure.names)}, expected the name of a rule"
         case failures.AlertRuleBroken():
-            return f"the monitoring cannot evaluate the alert {failure.name}: {failure.error}"
+            return f"the monitoring system cannot evaluate the alert {failure.name}: {failure.error}"
         case failures.AlertFlapping():
             return (
                 f"the alert {failure.name}{_label_suffix(failure.labels)} was pending {failure.times_pending} times: "
                 "its `for` may hide a service that flaps"
             )
         case failures.AlertExpired():
-            return "the Alertmanager has not heard that the alert is over: the Prometheus may be down"
+            return "the alert expired in Alertmanager without being resolved: Prometheus may be down"
         case failures.ErrorStatus():
             return f"status {failure.status}"
         case failures.TooManyOpenRequests():
-            return f"not sent, since {failure.limit} others wait for an answer"
+            return f"not sent, because {failure.limit} other requests are waiting for a response"
         case failures.StoreRequestFailed():
-            return failure.error or "it answers with an error"
+            return failure.error or "it returned an error"
         case failures.StoreTlsFailed():
-            return f"TLS failed, see caFile and verify: {failure.verify_error or 'it speaks no TLS'}"
+            return f"TLS failed, see caFile and verify: {failure.verify_error or 'it does not support TLS'}"
         case failures.SenderOverloaded():
             return "this machine was too busy to send them in time"
         case failures.SenderWithoutLease():
@@ -183,24 +177,24 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case failures.ReadBackTimeout():
             return "it took too long to read them"
         case failures.RecordsStillAppearing():
-            return "more and more of them appeared, until the time was over"
+            return "records were still appearing when time ran out"
         case failures.NewestRecordsMissing():
             return f"ledger.read shows none after #{failure.last_record}: they are lost, or {_PAGINATED}"
         case failures.RecordsDisappearing():
             return f"ledger.read shows fewer and fewer: they are being lost, or {_PAGINATED}"
         case failures.NoRecordsListed():
-            return f"ledger.read shows none of {failure.confirmed}; its answer must contain the names of the records"
+            return f"ledger.read shows none of {failure.confirmed}; its response must contain the names of the records"
         case failures.TooManyWrites():
-            return f"only its first {failure.limit} writes were noted"
+            return f"only its first {failure.limit} writes were recorded"
         case _:
             assert_never(failure)
 
 
 def _describe_status(failure: failures.UnexpectedStatus) -> str:
-    actual = f"the status {failure.actual}"
+    actual = f"status {failure.actual}"
     if failure.redirect is not None:
         actual += f' and a redirect to "{failure.redirect}", which is not followed'
-    return f"found {actual}, expected {' or '.join(failure.expected)}"
+    return f"got {actual}, expected {' or '.join(failure.expected)}"
 
 
 def _describe_range(failure: failures.CountOutOfRange) -> str:
@@ -221,20 +215,20 @@ def _describe_metric(failure: failures.MetricOutOfRange) -> str:
 
 
 def _describe_health(failure: failures.HealthScoreTooLow) -> str:
-    sentence = f"the health is {failure.score:.2f}, expected at least {failure.minimum:g}"
+    sentence = f"the health score is {failure.score:.2f}, expected at least {failure.minimum:g}"
     return f"{sentence} ({failure.factors})" if failure.factors else sentence
 
 
 def _describe_secret(failure: failures.SecretUnavailable) -> str:
     match failure.problem:
         case "noDirectory":
-            return f"this peer has no secret {failure.name}: its operator starts it with --secrets DIR"
+            return f"this peer has no secret {failure.name}: start the peer with --secrets DIR"
         case "invalidHost":
-            return "its host can have no secrets"
+            return "its host name is not valid for secrets"
         case "unreadable":
             return f"this peer cannot read its secret {failure.host}/{failure.name}: {failure.error}"
         case "malformed":
-            return f"the secret {failure.host}/{failure.name} is no line of visible ASCII characters"
+            return f"the secret {failure.host}/{failure.name} is not a single line of visible ASCII characters"
 
 
 def _label_suffix(labels: str) -> str:

@@ -8,9 +8,9 @@ from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.faults import FAULTS
 
 _LOOK_FOR: Final = {
-    "slow": "a client without a time-out, or with a long one; calls that wait one after the other, each of them late",
-    "down": "an error that is not caught; a client without a time-out; retries that wait in between",
-    "wrong": "an error that is not caught; an answer that is used without a check",
+    "slow": "a missing or long client timeout; sequential calls whose delays add up",
+    "down": "an unhandled error; a missing client timeout; long waits between retries",
+    "wrong": "an unhandled error; a response that is used without validation",
 }
 
 

@@ -12,13 +12,13 @@ from raftchaos.model.weaknesses import look_for
 from raftchaos.report import words
 
 _UNMET: Final = {
-    Claim.HOLDS: "Look at the logs of the service at the times at which the probe was not as expected.",
-    Claim.DETECTS: "Add an alert for this fault, or let it fire sooner.",
-    Claim.RECOVERS: "See what the service waits for after a fault: timeouts, backoff, and connections that are dead.",
-    Claim.AMPLIFICATION: "Limit retries: few, with growing pauses, and at one place of the call chain only.",
-    Claim.BREAKER: "Let clients stop for a while when most of their requests fail: put a circuit breaker before them.",
+    Claim.HOLDS: "Check the service's logs for the times when the probe failed.",
+    Claim.DETECTS: "Add an alert for this fault, or make it fire sooner.",
+    Claim.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
+    Claim.AMPLIFICATION: "Limit retries: use few, with exponential backoff, at only one level of the call chain.",
+    Claim.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
     Claim.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
-    Claim.ANOMALIES: "See what else the fault has reached.",
+    Claim.ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for each kind of assertion that did not hold."""
 _OF_THE_SERVICE: Final = (
@@ -70,7 +70,7 @@ def _of_steps(report: TaskReport) -> list[Advice]:
         find_limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
         return [run_regularly] if _searched(report) else [run_regularly, find_limit]
     if task.verdict is Verdict.OBSERVED:
-        add_steady_state = "Say what must stay true of the service, and the next report shows whether it did."
+        add_steady_state = "Define a steady state, and the next report will show whether the service kept it."
         return [Advice(add_steady_state, "raftchaos template steady-state")]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
         return [Advice("It was ended before it could prove anything. Run it again.")]
@@ -86,8 +86,8 @@ def _of_steps(report: TaskReport) -> list[Advice]:
     if category is ReasonCategory.STEADY_STATE:
         failed_probe = next((probe for probe in report.probes if words.blamed(report, probe) and probe.told), None)
         when = f" from {words.moment(failed_probe.told[0].at_ms)} on" if failed_probe else ""
-        causes = look_for(task) or "time-outs, retries and fallbacks are the usual places"
-        return [Advice(f"Look at the logs of the service{when}, and for this: {causes}."), rerun]
+        causes = look_for(task) or "problems with timeouts, retries and fallbacks"
+        return [Advice(f"Check the service's logs{when}. Typical causes: {causes}."), rerun]
     if category is ReasonCategory.NOT_WELL:
         return [
             Advice("Make the service healthy first: no fault was injected."),
@@ -96,7 +96,7 @@ def _of_steps(report: TaskReport) -> list[Advice]:
     if category is ReasonCategory.UNKNOWN:
         return [
             Advice(
-                "Make sure that each probe can be asked from its node, and that the faults last long enough to show "
+                "Make sure that each probe can run on its node, and that the faults last long enough to show "
                 "what they do. Then run the experiment again."
             )
         ]

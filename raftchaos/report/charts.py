@@ -37,8 +37,8 @@ _MIN_BAR_WIDTH_PERCENT: Final = 0.15
 """The width that keeps even the shortest bar visible."""
 STATES: Final = {
     ProbeState.OK: "as expected",
-    ProbeState.BAD: "not as expected",
-    ProbeState.UNKNOWN: "without an answer",
+    ProbeState.BAD: "failing",
+    ProbeState.UNKNOWN: "no result",
 }
 """The label for each state of a probe."""
 
@@ -141,7 +141,7 @@ def _charts(report: TaskReport, axis: Time, shading: Markup) -> Iterator[Markup]
     traffic = report.traffic
     step_seconds = report.step_ms / 1000
     rates = [None if count is None else count / step_seconds for count in traffic.requests]
-    yield _chart("Requests a second", [Curve("requests", "rate", rates)], axis, shading, lambda rate: f"{rate:g}/s")
+    yield _chart("Requests per second", [Curve("requests", "rate", rates)], axis, shading, lambda rate: f"{rate:g}/s")
 
     stalled = set(traffic.hung)
     percentages = [

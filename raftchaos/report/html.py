@@ -145,7 +145,7 @@ def _clients(report: TaskReport) -> Markup | None:
     phases = words.phases(report)
     if not phases:
         return None
-    names = ("Requests a second", "Failed", "Response time, p50", "Response time, p95")
+    names = ("Requests per second", "Failed", "Response time, p50", "Response time, p95")
     rows = [[name, *values] for name, *values in zip(names, *map(words.of_phase, phases.values()), strict=True)]
     loads = words.few([load.name for load in report.experiment.load] if report.experiment else [])
     return _section(
@@ -194,7 +194,7 @@ def _timeline(report: TaskReport) -> Markup | None:
             "hung": traffic.hung,
         },
     }
-    instructions = "Point at the picture, or choose it and use the arrow keys, to read a moment."
+    instructions = "Hover over the chart, or focus it and use the arrow keys, to see the values."
     return _section(
         "What happened when",
         tag(
@@ -226,7 +226,7 @@ def _state(report: TaskReport) -> Markup | None:
         [probe.name, probe.type, *map(words.many, (probe.asked, probe.bad, probe.unknown)), _first_told(probe)]
         for probe in report.probes
     ]
-    headers = ["Probe", "Type", "Asked", "Not as expected", "Could not be asked", "First wrong answer"]
+    headers = ["Probe", "Type", "Checks", "Failed", "Could not run", "First failure"]
     return _section("The steady state", _table(headers, rows))
 
 
@@ -249,13 +249,13 @@ def _nodes(report: TaskReport) -> Markup:
         ]
         for step, run in runs
     ]
-    hints = [f"The report lacks what {node.name} has seen: {node.reason}." for node in report.missing]
+    hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing]
     if omitted_count:
         hints.insert(0, f"{words.many(omitted_count)} more runs are in the JSON form of this report.")
     table = _table(["Node", "Step", "Done to", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
     if table and len(rows) > _OPEN:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
-    empty_notice = None if rows or omitted_count else tag("p", "Nothing was done anywhere.")
+    empty_notice = None if rows or omitted_count else tag("p", "No step ran on any node.")
     return _section("What each node did", table, empty_notice, *(tag("p", hint, class_="hint") for hint in hints))
 
 
@@ -288,10 +288,10 @@ def _asked(report: TaskReport) -> Markup:
     )
     metadata = _facts(facts)
     if report.experiment is None:
-        return _section("What was asked for", step_table, metadata)
+        return _section("What was requested", step_table, metadata)
     document = yaml.safe_dump(msgspec.to_builtins(report.experiment), sort_keys=False, allow_unicode=True, width=100)
     summary = tag("summary", f"The whole experiment, with every default and the seed {report.experiment.seed}")
-    return _section("What was asked for", step_table, metadata, tag("details", summary, tag("pre", document)))
+    return _section("What was requested", step_table, metadata, tag("details", summary, tag("pre", document)))
 
 
 _PARTS: Final = (_weak_spots, _clients, _assertions, _timeline, _next, _operations, _anomalies, _state, _nodes, _asked)

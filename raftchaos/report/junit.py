@@ -82,7 +82,7 @@ def _search(report: TaskReport) -> Iterator[XML.Element]:
         return
     for spot in report.search.weak_spots:
         command = f"raftchaos report {report.task.id} --experiment {spot.number}"
-        message = f"{spot.name} {spot.effect}: {spot.evidence}. `{command}` writes an experiment that shows it again"
+        message = f"{spot.name} {spot.effect}: {spot.evidence}. `{command}` writes an experiment that reproduces it"
         yield _case(spot.name, "weak spots", 0.0, ("failure", message))
     for note in (*report.search.warnings, *report.search.others):
         is_skipped = note.kind not in (NoteKind.HELD, NoteKind.RETRIES, NoteKind.WAITS, NoteKind.OUTLOOK)
@@ -108,7 +108,7 @@ def _verdict(report: TaskReport) -> tuple[str, str]:
 def _probe(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
     if words.blamed(report, probe):
         return _verdict(report)
-    return ("", "") if probe.asked or probe.unknown else ("skipped", "it was not asked")
+    return ("", "") if probe.asked or probe.unknown else ("skipped", "the probe did not run")
 
 
 def _step(step: StepView) -> tuple[str, str]:

@@ -30,7 +30,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from _search(report.search)
     if phases := words.phases(report):
         yield from ("", "## What clients saw", "")
-        headers = ["", "requests a second", "failed", "p50", "p95"]
+        headers = ["", "requests per second", "failed", "p50", "p95"]
         yield from _table(headers, [[label, *words.of_phase(phase)] for label, phase in phases.items()])
     if assertions := words.assertions(report):
         yield from ("", "## What was asserted", "")
@@ -57,7 +57,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
             [probe.name, probe.type, *map(words.many, (probe.asked, probe.bad, probe.unknown))]
             for probe in report.probes
         ]
-        yield from _table(["probe", "type", "asked", "not as expected", "could not be asked"], probe_rows)
+        yield from _table(["probe", "type", "checks", "failed", "could not run"], probe_rows)
     if report.operations:
         yield from ("", "## Commands and queries", "")
         yield from _table(*words.operations(report))
@@ -69,7 +69,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield f"- {_text(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
     yield from ("", f"Task `{task.id}`, {words.moment(task.started_ms or task.submitted_ms)}.")
     for node in report.missing:
-        yield from ("", f"The report lacks what {_text(node.name)} has seen: {_text(node.reason)}.")
+        yield from ("", f"The report has no data from {_text(node.name)}: {_text(node.reason)}.")
 
 
 def _search(search: SearchSummary) -> Iterator[str]:

@@ -29,7 +29,7 @@ if (data !== null) {
     const clock = new Date(data.start + index * data.step).toISOString().slice(11, 19);
     const description = requests[index] === null
       ? "nobody was there to see it"
-      : hung.includes(index) ? "nobody was answered, though somebody waited"
+      : hung.includes(index) ? "requests were waiting, but none got a response"
       : `${requests[index]} requests, ${failed[index]} failed; response time p50 ${latency(p50[index])}, `
         + `p95 ${latency(p95[index])}, p99 ${latency(p99[index])}`;
     readout.textContent = `${clock} UTC: ${description}`;

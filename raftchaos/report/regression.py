@@ -100,7 +100,7 @@ def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
     if spot.endpoints:
         yield f"If few of them are {spot.endpoints[0]}, send more of those with `load`."
     if exploration.error_texts:
-        yield "A probe of traffic does not see `errorTexts`: add a probe of the type http with `expect.body`."
+        yield "A traffic probe does not check `errorTexts`: add an http probe with `expect.body`."
 
 
 def _spec(search: ResolvedOrchestration, exploration: Exploration, question: str, step: Json) -> Json:

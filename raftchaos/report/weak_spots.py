@@ -53,22 +53,22 @@ _PASSING: Final = {
     Passing.DROPPED: ("not searched, as the header is dropped on the way", _PASS_ON),
     Passing.REWRITTEN: ("not searched, as the header is rewritten on the way", f"{_PASS_ON}, unchanged"),
     Passing.NOT_HTTP: (
-        "not searched, as no HTTP is spoken there",
-        "name such proxies in `explore.everybody`: then all requests get their faults, in turns",
+        "not searched, as the traffic there is not HTTP",
+        "name such proxies in `explore.everybody`: then all requests get their faults, one fault at a time",
     ),
     Passing.UNUSED: (
-        "not searched, as no request came",
+        "not searched, as no request arrived",
         "let your service connect to each proxy, and send requests that need it",
     ),
 }
 _NOWHERE: Final = (f"not searched, as {NOWHERE[0]}", NOWHERE[1])
 _CUT_SHORT: Final = {
     Ending.BUDGET: "; that is all that `failedRequestsAtMost` allows",
-    Ending.FULL: "; the log has no room for more weak spots",
+    Ending.FULL: "; no more weak spots can be stored",
 }
 _WHILE_LOOKING: Final = _PASSING | {
     Passing.UNUSED: (
-        "no request came while nothing failed",
+        "no request arrived while no fault was active",
         "that is fine for a fallback, otherwise let your service connect to the proxy",
     )
 }
@@ -76,12 +76,12 @@ _STRAINS: Final = {
     NoteKind.RETRIES: (
         "retries multiply",
         "1 failed request to {proxy} becomes {times}",
-        "retry at one level of the call chain only, with growing pauses",
+        "retry at one level of the call chain only, with exponential backoff",
     ),
     NoteKind.WAITS: (
         "waits pile up",
         "{times} times as many requests would be open if all had this fault",
-        "shorten the time-out, or try it for all requests: pools and queues may fill",
+        "shorten the timeout, or try it for all requests: pools and queues may fill",
     ),
 }
 _DOUBTS: Final = {
@@ -90,18 +90,18 @@ _DOUBTS: Final = {
         "send more such requests with `load`, or raise `customersPercent` or `deadlineSeconds`",
     ),
     Doubt.FAILS_SOMETIMES: (
-        "some requests failed, too many to hold and too few to prove a weak spot",
+        "some requests failed, too many to pass but too few to prove a weak spot",
         "inject them for all requests, in an experiment with `steps`",
     ),
     Doubt.ERROR_TEXT: (
         "responses differ from those without faults in a status, a redirect, or a text that looks like an error",
-        "if it is one, name the text or the redirect's address in `explore.errorTexts`, or answer with a status of 5xx",
+        "if it is one, name the text or the redirect's address in `explore.errorTexts`, or return a 5xx status",
     ),
     Doubt.NO_EFFECT: (
-        "a fault left most requests as they were",
+        "a fault had no effect on most requests",
         "choose one that fits the protocol and the responses at its proxy, or give it `proxies`",
     ),
-    Doubt.NONE: ("the evidence is not enough", "search for longer"),
+    Doubt.NONE: ("there is not enough evidence", "search for longer"),
 }
 
 
@@ -155,7 +155,7 @@ def weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWe
 def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
     """Return the progress of a running search, as a fraction from 0 to 1 and as a line of text."""
     if exploration.look_only:
-        return 0.0, f"looking, without any fault: {_count(findings.requests, 'request')} so far"
+        return 0.0, f"observing, without any fault: {_count(findings.requests, 'request')} so far"
     if not (findings.requests or exploration.one_by_one):
         return 0.0, f"waiting for requests at the proxy {exploration.entry}"
     cells = _cells(exploration, findings)
@@ -165,7 +165,7 @@ def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
         f"{many(settled)} of {many(len(cells))} faults and pairs settled",
         _count(len(findings.weak_spots), "weak spot"),
         f"suspected: {few(suspected)}" if suspected else "",
-        "" if findings.turn is None else f"now for everybody: {exploration.candidates[findings.turn]}",
+        "" if findings.turn is None else f"now for all requests: {exploration.candidates[findings.turn]}",
         f"{_about(findings.remaining_seconds)} left" if findings.remaining_seconds else "",
     ]
     return settled / max(len(cells), 1), "; ".join(filter(None, clauses))
@@ -196,10 +196,10 @@ def name_of(exploration: Exploration, faults: Faults) -> str:
 def _looked(exploration: Exploration, findings: Findings) -> SearchSummary:
     """Return the summary of a dry run, which describes what a real search would encounter."""
     if not findings.requests:
-        advice = "let customers connect to it, or add `load`"
-        warning = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request came to the entry", advice)
-        return SearchSummary(f"looked for {length(findings.seconds)}, without any fault", (), (warning,), (), "")
-    total = f"looked at {_count(findings.requests, 'request')} in {length(findings.seconds)}, without any fault"
+        advice = "point your clients at it, or add `load`"
+        warning = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request reached the entry proxy", advice)
+        return SearchSummary(f"observed for {length(findings.seconds)}, without any fault", (), (warning,), (), "")
+    total = f"observed {_count(findings.requests, 'request')} in {length(findings.seconds)}, without any fault"
     notes = (SearchNote(NoteKind.OUTLOOK, subject, text) for subject, text in _outlook(exploration, findings) if text)
     return SearchSummary(total, (), tuple(_not_searched(exploration, findings)), tuple(notes), "")
 
@@ -211,7 +211,7 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
         reach.proxy for reach in findings.reach if reach.passing in _MARKED and reach.proxy not in global_proxies
     ]
     yield f"the header `{exploration.header}` arrives at", ", ".join(header_proxies) or "no proxy"
-    yield "faults for all requests, in turns, at", ", ".join(global_proxies)
+    yield "faults for all requests, one at a time, at", ", ".join(global_proxies)
     if not (header_proxies or global_proxies):
         yield "the search", "would find nothing, as no fault can reach a request"
         return
@@ -321,7 +321,7 @@ def _not_searched(exploration: Exploration, findings: Findings) -> Iterator[Sear
         advice = advice_template.format(header=exploration.header, entry=exploration.entry)
         yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
     if names := ", ".join(exploration.never_at_once):
-        text = "not tried together, as their faults take turns"
+        text = "not tried together, as their faults are injected one at a time"
         yield SearchNote(NoteKind.NOT_SEARCHED, names, text, "if one stands in for another, try that with `steps`")
 
 

@@ -31,7 +31,7 @@ _RUNS: Final = 200
 
 def headline(report: TaskReport) -> str:
     """Return the explanation of the verdict as a sentence."""
-    return sentence(report.sentence) if report.sentence else "Nobody knows why."
+    return sentence(report.sentence) if report.sentence else "The reason is unknown."
 
 
 def sentence(clause: str) -> str:
@@ -103,7 +103,7 @@ def of_phase(phase: TrafficPhase) -> tuple[str, str, str, str]:
     rate = phase.requests / phase.seconds if phase.seconds else 0.0
     failure_text = share(phase.failed, phase.requests) if phase.requests else "–"
     if phase.hung_seconds:
-        failure_text = f"{failure_text}, no answer for {length(phase.hung_seconds)}"
+        failure_text = f"{failure_text}, no response for {length(phase.hung_seconds)}"
     rate_text = f"{rate:.0f}" if rate >= 10 or not rate else f"{rate:.1f}"
     return rate_text, failure_text, milliseconds(phase.p50), milliseconds(phase.p95)
 
@@ -198,7 +198,7 @@ def stopped(report: TaskReport) -> str:
 def touched(run: RunView) -> str:
     """Format how often each fault of a run had an effect, and for how long a target that it killed was down."""
     return ", ".join(
-        many(effect.get(TOUCHED, 0)) + (f" (away for {length(effect[AWAY] / 1000)})" if AWAY in effect else "")
+        many(effect.get(TOUCHED, 0)) + (f" (down for {length(effect[AWAY] / 1000)})" if AWAY in effect else "")
         for effect in run.effects
     )
 

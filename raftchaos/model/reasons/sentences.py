@@ -33,15 +33,15 @@ _CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
 _ABSENCES: Final[dict[str, str]] = {
     InterruptReason.RESTART: "the peer on {} was restarted",
     InterruptReason.NODE_FAILED: "the cluster lost {}",
-    InterruptReason.LEASE: "{} lost its contact to the cluster",
+    InterruptReason.LEASE: "{} lost contact with the cluster",
     NODE_DRAINED: "{} was drained",
     NODE_REMOVED: "{} was removed",
-    NOT_REQUESTED: "{} did not begin its part in time",
+    NOT_REQUESTED: "{} did not start its run in time",
 }
 _PULSE_WINDOWS: Final = {
     None: "",
     steady_state.PulseWindow.BETWEEN_PULSES: "and between the pulses, ",
-    steady_state.PulseWindow.WITHIN_PULSES: "in the pulses of one of them, ",
+    steady_state.PulseWindow.WITHIN_PULSES: "during the pulses of one of them, ",
 }
 _STEP_OUTCOMES: Final = {"failed": "failed", "lost": "was lost", "notRun": "not run"}
 _RESOURCES: Final = {
@@ -54,14 +54,14 @@ _RESOURCES: Final = {
 _HEADER_PROBLEMS: Final = {
     Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
     Passing.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
-    Passing.SOMETIMES: "only some requests bring the header {header} to {proxies}: look at retries and thread pools",
-    Passing.NOT_HTTP: "no HTTP is spoken at {proxies}: use `everybody`",
+    Passing.SOMETIMES: "only some requests bring the header {header} to {proxies}: check retries and thread pools",
+    Passing.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
     Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
 }
 _DOUBTS: Final = {
-    Doubt.NO_EFFECT: "a fault left most requests as they were: choose one that fits its proxy, or give it `proxies`",
+    Doubt.NO_EFFECT: "a fault had no effect on most requests: choose one that fits its proxy, or give it `proxies`",
     Doubt.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
-    Doubt.FAILS_SOMETIMES: "requests fail too often to hold, too seldom for a weak spot: try that with `steps`",
+    Doubt.FAILS_SOMETIMES: "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`",
     Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
 }
 
@@ -108,40 +108,40 @@ def _clauses(reasons: Iterable[AnyReason], plain: bool) -> str:
 def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one flat case for each reason
     match reason:
         case observations.TooManyErrors(observations.LowThroughput() as errors):
-            return f"{_errors(errors)}, promised: more than {_number(errors.promised_per_second)}"
+            return f"{_errors(errors)}, expected more than {_number(errors.promised_per_second)}"
         case observations.TooManyErrors(errors, allowed_share, too_close_to_tell):
             caveat = ", too close to tell" if too_close_to_tell else ""
             return f"{_errors(errors)}, the limit is {_percent(allowed_share)}{caveat}"
         case observations.OutageTooLong(errors, duration_ms):
             counts = _errors(errors, name_probe=False)
-            return f"{_quoted(errors.probe)} had no good answer for {_seconds(duration_ms)}: {counts}"
+            return f"{_quoted(errors.probe)} was failing for {_seconds(duration_ms)}: {counts}"
         case observations.OutageMaybeTooLong(probe, at_least_ms, at_most_ms, limit_ms):
             duration = f"{_seconds(at_least_ms)} to {_seconds(at_most_ms)}"
-            return f"{_quoted(probe)} had no good answer for {duration}, the limit is {limit_ms / 1000:g} s"
+            return f"{_quoted(probe)} was failing for {duration}, the limit is {limit_ms / 1000:g} s"
         case observations.NoAnswerInTime(probe):
-            return f"{_quoted(probe)} had no answer in time"
+            return f"{_quoted(probe)} got no response in time"
         case observations.NoGoodAnswer(errors):
             return f"{_errors(errors)}; a longer step would show whether that lasts"
         case observations.SeenTooBriefly(probe, healthy_ms, total_ms):
-            return f"{_quoted(probe)} was seen to be healthy for only {_seconds(healthy_ms)} of {_seconds(total_ms)}"
+            return f"{_quoted(probe)} was observed healthy for only {_seconds(healthy_ms)} of {_seconds(total_ms)}"
         case observations.AnswersMissing(probe, gap_ms):
             if reason.errors is None:
-                return f"the answers of {_quoted(probe)} are missing for {_seconds(gap_ms)}"
+                return f"the results of {_quoted(probe)} are missing for {_seconds(gap_ms)}"
             return f"{_errors(reason.errors)}, and others are missing for {_seconds(gap_ms)}"
         case observations.TooFewGoodAnswers(probe, count):
-            answers = f"only {_count(count, 'good answer')}" if count else "no good answer"
-            return f"{_quoted(probe)} has had {answers} in a row so far"
+            checks = f"only {_count(count, 'check')}" if count else "no checks"
+            return f"{_quoted(probe)} has passed {checks} in a row so far"
         case observations.NotProbedYet(probe):
-            return f"{_quoted(probe)} has not been asked yet"
+            return f"{_quoted(probe)} has not run yet"
         case observations.RequestsHanging(probe, seconds):
-            return f"no request to {_quoted(probe)} was answered for {seconds} s"
+            return f"no request to {_quoted(probe)} got a response for {seconds} s"
         case observations.LatestRequestsFailed(probe):
-            return f"the last requests to {_quoted(probe)} went wrong"
+            return f"the latest requests to {_quoted(probe)} failed"
         case observations.NoNodeCanProbe(probe):
-            return f"{_quoted(probe)}: no active node can ask it"
+            return f"{_quoted(probe)}: no active node can run it"
         case observations.ProbeCouldNotRun(probe, node, attempts, last_failure):
             repeats = f", {attempts} times in a row" if attempts > 1 else ""
-            cause = describe_failure(last_failure) if last_failure else "it could not be asked"
+            cause = describe_failure(last_failure) if last_failure else "the probe could not run"
             return f"{_quoted(probe)} on {node}: {cause}{repeats}"
         case observations.ProbeNotReported():
             return f"{_quoted(reason.probe)}: {reason.node} has not reported it for {reason.seconds:.0f} s"
@@ -153,7 +153,7 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
             return f"{reason.requests or 'no'} requests reached {reason.proxy} in {reason.seconds} s, {expected}"
         case observations.NoWriteConfirmed(load, node, failure):
             detail = f"on {node}: {describe_failure(failure)}" if failure else "yet"
-            return f"no write of {_quoted(load)} is confirmed {detail}"
+            return f"no write of {_quoted(load)} has been confirmed {detail}"
         case _:
             assert_never(reason)
 
@@ -163,15 +163,15 @@ def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
     match errors:
         case observations.WrongAnswers(_, total, wrong, last_failure):
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
-            return f"{wrong:.0f} of {_grouped(total)} answers{of_probe} were wrong{example}"
+            return f"{wrong:.0f} of {_grouped(total)} checks{of_probe} failed{example}"
         case observations.FailedRequests(_, total, failed):
             if not failed:
-                return f"the requests{of_probe} were not answered"
+                return f"the requests{of_probe} got no response"
             return f"{_grouped(failed)} of {_grouped(total)} requests{of_probe} failed"
         case observations.SlowRequests(_, total, slow, limit_ms):
             return f"{_grouped(slow)} of {_grouped(total)} requests{of_probe} took longer than {_number(limit_ms)} ms"
         case observations.LowThroughput(_, per_second):
-            return f"{_number(per_second)} requests{of_probe} succeeded a second"
+            return f"{_number(per_second)} requests{of_probe} succeeded per second"
         case _:
             assert_never(errors)
 
@@ -195,7 +195,7 @@ def _steady_state(reason: steady_state.SteadyStateReason, plain: bool) -> str:
             faults = " and ".join(_exposure(exposure) for exposure in exposures)
             return f"{faults}, {_PULSE_WINDOWS[window]}{describe(observation)}"
         case steady_state.StepNeverActive(step, run_reason):
-            return f"the step {_quoted(step)} did not take place: {_run_reason(run_reason, plain)}"
+            return f"the step {_quoted(step)} did not run: {_run_reason(run_reason, plain)}"
         case steady_state.FaultsStillActive():
             return "its faults are active"
         case steady_state.Confounded(finding, interference):
@@ -244,7 +244,7 @@ def _interference(reason: steady_state.Interference) -> str:
             if not_ready_ms >= _SHORTEST_MENTIONED_MS:
                 effects.append(f"pods were not ready for {not_ready_ms / 1000:.0f} s")
             if restarts:
-                effects.append(f"containers started again {_count(restarts, 'time')}")
+                effects.append(f"containers restarted {_count(restarts, 'time')}")
             cause = "the fault hit the kubelet's probes as well, which cannot be distinguished over TLS"
             return f"{', and '.join(effects)}: {cause}"
         case steady_state.OtherTasksActive(tasks):
@@ -260,17 +260,16 @@ def _after_fault_began(after_ms: int | None) -> str:
 
 def _fault_summary(reason: steady_state.FaultSummary) -> str:
     if isinstance(reason, steady_state.NoProbeRanDuringFaults):
-        return "no probe was asked"
+        return "no probe ran"
     if isinstance(reason, steady_state.NotCheckedDuringFaults):
-        return "nothing was promised"
+        return "the service was not checked"
     wrong = _grouped(reason.wrong) if reason.wrong else "none"
-    noun = "requests" if reason.is_traffic else "answers"
-    verb = "was" if reason.wrong == 1 else "were"
-    text = f"{wrong} of {_grouped(reason.total)} {noun} of {_quoted(reason.probe)} {verb} wrong"
+    noun = "requests" if reason.is_traffic else "checks"
+    text = f"{wrong} of {_grouped(reason.total)} {noun} of {_quoted(reason.probe)} failed"
     if reason.longest_outage_ms >= _SHORTEST_MENTIONED_MS:
         text += f"; the longest outage lasted {_seconds(reason.longest_outage_ms)}"
         if reason.longest_outage_ms <= 1000 * reason.tolerated_outage_seconds:
-            text += f", and {reason.tolerated_outage_seconds:g} s are tolerated"
+            text += f", within the limit of {reason.tolerated_outage_seconds:g} s"
     return text
 
 
@@ -289,17 +288,17 @@ def _recovery(reason: steady_state.RecoveryFinding) -> str:
             return f"after the step {_quoted(step)}, {_observation(observation)}{caveat}"
         case steady_state.TargetNotBack(step, observation):
             return (
-                f"the step {_quoted(step)} ended before its target was back; until the last error, "
+                f"the step {_quoted(step)} ended before its target had recovered; until the last error, "
                 f"{_observation(observation)}; give the step a longer durationSeconds"
             )
         case steady_state.PeriodicOutage(probe, period_ms):
             return (
-                f"{_quoted(probe)} finds an outage about every {_seconds(period_ms)}, also without faults; to see "
+                f"{_quoted(probe)} sees an outage about every {_seconds(period_ms)}, even without faults; to see "
                 "whether they began with the faults, give the first step a longer delayBeforeSeconds"
             )
         case steady_state.ErrorsOutsideFaults(probe, total, wrong, longest_outage_ms):
             text = (
-                f"from the first fault to the end {_quoted(probe)} found {_grouped(wrong)} of {_grouped(total)} wrong"
+                f"from the first fault to the end, {_quoted(probe)} failed {_grouped(wrong)} of {_grouped(total)} times"
             )
             if longest_outage_ms >= _SHORTEST_MENTIONED_MS:
                 text += f", and its longest outage lasted {_seconds(longest_outage_ms)}"
@@ -311,11 +310,11 @@ def _recovery(reason: steady_state.RecoveryFinding) -> str:
 def _clients(reason: steady_state.ClientSummary) -> str:
     match reason:
         case steady_state.ClientsUnanswered(seconds, total_seconds):
-            return f"in {seconds} of {total_seconds} s no request was answered"
+            return f"in {seconds} of {total_seconds} s no request got a response"
         case steady_state.ClientsAllFailed(seconds, total_seconds):
             return f"in {seconds} of {total_seconds} s every request failed"
         case steady_state.ClientRequestCount(total=0):
-            return "no request came"
+            return "no requests arrived"
         case steady_state.ClientRequestCount(total=1, failed=0):
             return "the only request did not fail"
         case steady_state.ClientRequestCount(total, failed):
@@ -334,8 +333,7 @@ def _assertion(reason: assertions.AssertionReason) -> str:
     if isinstance(reason, assertions.ProxyAssertionReason):
         return _proxy_assertion(reason)
     if isinstance(reason, assertions.LedgerDoubt):
-        question = f"whether the confirmed writes of {_quoted(reason.load)} are there"
-        return f"nobody can tell {question}: {_ledger_doubt(reason)}"
+        return f"could not verify the writes of {_quoted(reason.load)}: {_ledger_doubt(reason)}"
     match reason:
         case assertions.UnexplainedAnomalies(count, limit, example, example_node):
             text = f"{count or 'no'} {'anomaly' if count <= 1 else 'anomalies'} that no fault explains"
@@ -345,7 +343,7 @@ def _assertion(reason: assertions.AssertionReason) -> str:
                 text += f"; expected at most {limit:g}"
             return text
         case assertions.AnomaliesNotReported(node):
-            return f"{node} has not said which anomalies it found"
+            return f"{node} has not reported its anomalies"
         case assertions.WritesVerified():
             return _verified_writes(reason)
         case _:
@@ -357,26 +355,26 @@ def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
     match reason:
         case assertions.GoodAnswerShare(_, total, share, required_share):
             expected = f"expected at least {100 * required_share:.4g} %"
-            return f"{probe} held for {100 * share:.4g} % of {total} answers under faults, {expected}"
+            return f"{probe} passed {100 * share:.4g} % of {total} checks during the faults, {expected}"
         case assertions.NoAnswersDuringFaults():
-            return f"{probe} saw nothing under faults"
+            return f"{probe} has no results from the time of the faults"
         case assertions.ProbeRecovered(_, after_seconds, limit_seconds):
-            return f"{probe} held {after_seconds:.1f} s after the last fault, {_within(limit_seconds)}"
+            return f"{probe} recovered {after_seconds:.1f} s after the last fault, {_within(limit_seconds)}"
         case assertions.ProbeHealthyAtOnce(_, limit_seconds):
-            return f"{probe} held from its first answer after the last fault on, {_within(limit_seconds)}"
+            return f"{probe} was healthy at its first check after the last fault, {_within(limit_seconds)}"
         case assertions.ProbeStillFailing(_, limit_seconds):
-            return f"{probe} does not hold again after the last fault, {_within(limit_seconds)}"
+            return f"{probe} has not recovered since the last fault, {_within(limit_seconds)}"
         case assertions.RecoveryTimeUnknown():
-            return f"it is unknown when {probe} held again after the last fault"
+            return f"it is unknown when {probe} recovered after the last fault"
         case assertions.FaultDetected(_, after_seconds, limit_seconds):
             only = "only " if after_seconds > limit_seconds else ""
             return f"{probe} detected the first fault {only}after {after_seconds:.1f} s, {_within(limit_seconds)}"
         case assertions.FaultNotDetected(_, limit_seconds):
             return f"{probe} did not detect the faults, {_within(limit_seconds)}"
         case assertions.AlarmBeforeFaults():
-            return f"{probe} was not as expected before the first fault already"
+            return f"{probe} was already failing before the first fault"
         case assertions.DetectorCouldNotRun():
-            return f"{probe} could not be asked while faults were active"
+            return f"{probe} could not run while faults were active"
         case assertions.FaultsTooShortToDetect(_, active_seconds):
             return f"{probe} did not detect the faults, but they were active for only {active_seconds:.0f} s"
         case _:
@@ -388,16 +386,16 @@ def _proxy_assertion(reason: assertions.ProxyAssertionReason) -> str:
         case assertions.NoBaselineRate(shortage):
             return f"{_observation(shortage)} before the first fault"
         case assertions.NoRateDuringFaults(proxy):
-            return f"no data of what reached {proxy} under faults: it was gone, or refused connections"
+            return f"no traffic data for {proxy} during the faults: it was removed, or refused connections"
         case assertions.RequestsNotCountable(proxy):
-            return f"{proxy} relays no HTTP, so its requests cannot be counted"
+            return f"{proxy} does not relay HTTP, so its requests cannot be counted"
         case assertions.RetryAmplification(proxy, factor, rate_before, rate_during, limit):
             return (
                 f"{factor:.2g} times as many requests reached {proxy} while faults were active as before "
-                f"({rate_during:.3g} a second, {rate_before:.3g} before), expected less than {limit:g} times"
+                f"({rate_during:.3g} per second, {rate_before:.3g} before), expected less than {limit:g} times"
             )
         case assertions.BaselineRateTooLow(proxy, rate_before):
-            return f"only {rate_before:.2g} requests a second reached {proxy} before the first fault: too few"
+            return f"only {rate_before:.2g} requests per second reached {proxy} before the first fault: too few"
         case assertions.RequestsStopped(proxy, after_seconds, limit_seconds):
             delay = f"only {after_seconds} s" if after_seconds > limit_seconds else f"{after_seconds} s"
             return f"requests to {proxy} stopped {delay} after the first fault, {_within(limit_seconds)}"
@@ -414,17 +412,17 @@ def _within(limit_seconds: float) -> str:
 
 
 def _did_not_stop(proxy: str, rate: float) -> str:
-    return f"requests to {proxy} did not stop ({rate:.2g} a second)"
+    return f"requests to {proxy} did not stop ({rate:.2g} per second)"
 
 
 def _ledger_doubt(reason: assertions.LedgerDoubt) -> str:
     match reason:
         case assertions.LedgerNotCompared(_, node):
-            return f"the book of {node} was not compared: the task ended before, or the book was lost"
+            return f"the task ended before {node} read them back, or its record of them was lost"
         case assertions.LedgerComparisonFailed(_, node, failure):
             return f"{describe_failure(failure)} ({node})"
         case assertions.LedgerLost():
-            return "a node that sent them was lost with its book"
+            return "a node that sent them was lost, along with its record of them"
         case _:
             assert_never(reason)
 
@@ -436,9 +434,9 @@ def _verified_writes(reason: assertions.WritesVerified) -> str:
     if defects:
         text = f"of {confirmed}, {'' if reason.complete else 'at least '}{defects}"
     else:
-        text = f"all {confirmed} are there"
+        text = f"all {confirmed} were read back"
     if reason.failed:
-        text += f"; of {reason.failed} that failed, {reason.failed_but_stored or 'none'} written all the same"
+        text += f"; of {reason.failed} that failed, {reason.failed_but_stored or 'none'} stored anyway"
     return text
 
 
@@ -465,7 +463,7 @@ def _execution(reason: execution.ExecutionReason, plain: bool) -> str:
         case execution.RolloutPosition(stage, stages, nodes):
             return f"in stage {stage} of {stages} ({_count(nodes, 'node')})"
         case execution.ContinuedWithoutNodes():
-            return f"it went on without {_names(reason.nodes)} (continueOnFailure)"
+            return f"it continued without {_names(reason.nodes)} (continueOnFailure)"
         case execution.BreakingPoint():
             return f"{reason.step}: {_breaking_point(reason)}"
         case _:
@@ -496,9 +494,9 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
         case execution.NoNodeMatched():
             return "no node matched"
         case execution.NoConditionHeld():
-            return "no step took place, since no condition held"
+            return "no step ran, because no condition was met"
         case execution.StepIncomplete(step, node, failed, run_reason):
-            outcome = "failed" if failed else "did not take place"
+            outcome = "failed" if failed else "did not run"
             return f"the step {_quoted(step)} {outcome} on {node}: {_run_reason(run_reason, plain)}"
         case execution.StepCutShort(step, run_reason):
             return f"the step {_quoted(step)} was cut short: {_run_reason(run_reason, plain)}"
@@ -514,7 +512,7 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
 def _shortfall(shortfall: execution.AmountNotReached | execution.ConnectionsUnreadable) -> str:
     if isinstance(shortfall, execution.ConnectionsUnreadable):
         return untouchable(shortfall.counts)
-    return f"reached {_percent(shortfall.share)} of the promised {_RESOURCES[shortfall.resource]}"
+    return f"reached {_percent(shortfall.share)} of the requested {_RESOURCES[shortfall.resource]}"
 
 
 def _early_end(reason: execution.EarlyEnd) -> str:
@@ -522,7 +520,7 @@ def _early_end(reason: execution.EarlyEnd) -> str:
         case execution.DeadlinePassed(deadline_seconds):
             return f"it did not end within {deadline_seconds:g} s"
         case execution.HealthNeverEstablished(obstacle):
-            return f"it did not begin because it is not known yet whether the service is healthy ({describe(obstacle)})"
+            return f"it did not start because it is not yet known whether the service is healthy ({describe(obstacle)})"
         case execution.NeverApproved():
             return "it was not approved"
         case execution.RunUnfinished(run, status, run_reason):
@@ -548,7 +546,7 @@ def _breaking_point(reason: execution.BreakingPoint) -> str:
     if reason.breaks is None:
         return survives or "was not tried"
     if reason.survives is None:
-        return f"breaks at {reason.parameter} {reason.breaks:g} already"
+        return f"already breaks at {reason.parameter} {reason.breaks:g}"
     return f"survives {reason.parameter} {reason.survives:g}, breaks at {reason.breaks:g}"
 
 
@@ -580,23 +578,23 @@ def _search_result(reason: search.SearchResult, plain: bool) -> str:  # noqa: C9
         case search.SearchCost(requests, failed):
             return f"of {_count(requests, 'request')} that took part, {_grouped(failed) if failed else 'none'} failed"
         case search.EndpointsLeftOut(endpoints):
-            return f"too rare or too faulty to be searched: {', '.join(endpoints)}"
+            return f"too rare or failing too often to be searched: {', '.join(endpoints)}"
         case search.NotTriedTogether(faults):
             return f"not tried together: {_names(faults)}"
         case search.TrafficSurveyed(requests, seconds):
-            return f"looked at {_count(requests, 'request')} in {_duration(seconds)}, without any fault"
+            return f"observed {_count(requests, 'request')} in {_duration(seconds)}, without any fault"
         case search.EntryAbsent(proxy):
             return f"the proxy {proxy} did not take part"
         case search.EntryIdle(proxy):
-            return f"no request came to the proxy {proxy}: let customers connect to it, or add `load`"
+            return f"no request reached the proxy {proxy}: point your clients at it, or add `load`"
         case search.SearchCrashed():
-            return "a defect of raftchaos has ended the search: see the log of the leader"
+            return "a bug in raftchaos ended the search: see the leader's log"
         case search.SearchEndedEarly(category, reasons):
             return _categorized(category, reasons, plain)
         case search.BystandersSuffered(category, reasons, global_fault, global_fault_ended):
-            text = "those who had drawn no fault suffered"
+            text = "requests without an injected fault were affected"
             if global_fault:
-                text += f" {'after' if global_fault_ended else 'while'} everybody had {global_fault}"
+                text += f" {'after' if global_fault_ended else 'while'} all requests had {global_fault}"
             return f"{text}: {_categorized(category, reasons, plain)}"
         case _:
             assert_never(reason)
@@ -642,19 +640,19 @@ def _search_gap(reason: search.SearchGap, plain: bool) -> str:
 def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
     match reason:
         case search.EntryLost(node, run_reason):
-            return f"no node with the entry is left, the last loss was {node}: {_run_reason(run_reason, plain)}"
+            return f"no node with the entry proxy is left; the last one was {node}: {_run_reason(run_reason, plain)}"
         case search.ProxyLeftSearch(proxy):
             return f"no node with the proxy {proxy} took part until the end: run it again"
         case search.FindingsFull():
-            return "the log has no room for more weak spots: mend these, or list them in `known`"
+            return "no more weak spots can be stored: fix these, or list them in `known`"
         case search.FailureBudgetSpent(failed_requests):
             if failed_requests is None:
-                return "no more requests may fail: raise `failedRequestsAtMost`"
-            return f"{_count(failed_requests, 'request')} failed, and no more may: raise `failedRequestsAtMost`"
+                return "the limit on failed requests was reached: raise `failedRequestsAtMost`"
+            return f"{_count(failed_requests, 'request')} failed, which is the limit: raise `failedRequestsAtMost`"
         case search.SearchOutOfTime(missing_seconds, samples_customers):
             amount = f" by about {_duration(missing_seconds)}" if missing_seconds else ""
             alternative = ", or `customersPercent`" if samples_customers else ""
-            return f"the deadline came first: raise `deadlineSeconds`{amount}{alternative}"
+            return f"the search ran out of time: raise `deadlineSeconds`{amount}{alternative}"
         case search.SetInDoubt(doubt):
             return _DOUBTS.get(doubt, _DOUBTS[Doubt.RARE])
         case search.SetRunEnded(run_reason):

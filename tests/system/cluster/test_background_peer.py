@@ -63,7 +63,7 @@ def laptop(tmp_path: Path) -> Iterator[Laptop]:
 
 def test_a_peer_starts_once_stays_and_ends_as_it_is_told(laptop: Laptop) -> None:
     said = laptop.type(f"({RUN} --dry-run & {RUN} --wait; wait) 2>&1", code=0)
-    (ending,) = re.findall(r"to end it: (kill \d+)", said)
+    (ending,) = re.findall(r"to stop it: (kill \d+)", said)
     assert f"redis is at {laptop.settings['proxies'][0]['listen']}" in said
     (peer,) = re.findall(r"find it with (--peer \S+)", said)
     laptop.type(f"raftchaos status {peer}")
@@ -74,7 +74,7 @@ def test_a_peer_starts_once_stays_and_ends_as_it_is_told(laptop: Laptop) -> None
     assert call(laptop.api, "GET", "/api/v1/faults/active")["faults"] == []
     laptop.write(proxies=[{**laptop.settings["proxies"][0], "upstream": "127.0.0.1:2"}])  # a project of the same name
     said = laptop.type(f"{RUN} 2>&1", code=5)
-    assert "runs with other proxies than chaos/peer.yaml" in said
+    assert "is running with proxies that differ from chaos/peer.yaml" in said
     assert ending in said
     laptop.type(ending)
     wait_until(lambda: not laptop.processes(), 30, "the peer has ended, with all that it had started")
@@ -91,7 +91,7 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
     spec["steadyState"] = [{"name": "page", "type": "http", "parameters": {"url": f"http://127.0.0.1:{port}/"}}]
     spec["steps"][0]["durationSeconds"] = 3
     (laptop.folder / "chaos" / "experiments" / "slow.yaml").write_text(json.dumps(laptop.experiment))
-    told = f"nobody uses the proxy redis yet: let your service connect to {proxy['listen']} instead of"
+    told = f"no client has connected to the proxy redis yet: point your service at {proxy['listen']} instead of"
     with redis(laptop.folder) as database:
         proxy["upstream"] = f"127.0.0.1:{database}"
         laptop.write()
@@ -108,7 +108,7 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
             laptop.folder, port, sys.executable, "-c", REDIS_BACKED_SERVICE, str(port), str(database)
         ):  # it has left again
             last = laptop.type(f"{RUN} --wait 2>&1", code=4).splitlines()[-1]
-        assert f"let your service connect to {proxy['listen']} instead of" in last
+        assert f"point your service at {proxy['listen']} instead of" in last
         laptop.type(f"kill {pid_of(laptop.settings['listen'])}")
         log = laptop.folder / "state" / "raftchaos" / "shop" / "peer.log"
         wait_until(lambda: "shop has ended" in log.read_text(), 30, "the peer has ended")

@@ -101,8 +101,8 @@ def own_service(terminal: UserTerminal, folder: Path) -> None:
             wait_until(lambda: probe(port)[2] == 200, 20, "the service answers through the proxy")
             assert "verdict passed" in terminal.type(slow)
             failed = terminal.type(slow.replace("slow", "down"), code=1)
-            assert "found the status 503, expected 200" in failed
-            assert "look for an error that is not caught" in failed
+            assert "got status 503, expected 200" in failed
+            assert "look for an unhandled error" in failed
 
 
 def test_doctor_takes_a_running_peer_for_no_obstacle(terminal: UserTerminal, raftchaos: Chaos) -> None:

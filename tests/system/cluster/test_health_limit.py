@@ -27,7 +27,9 @@ def test_a_service_that_gets_sick_ends_the_experiment(cluster: Cluster, shop: Sh
     view = cluster.wait_task(task, 60)
     upstream.status = 200
     assert (view["status"], view["verdict"]) == ("aborted", "failed"), view
-    assert re.search(r"'health' had no good .* \(the health is [\d.]+, expected at least 80 \(errors -", view["reason"])
+    assert re.search(
+        r"'health' was failing for .* \(the health score is [\d.]+, expected at least 80 \(errors -", view["reason"]
+    )
     runs = view["steps"][0]["runs"]
     assert {(run["status"], run["reason"]) for run in runs} == {("interrupted", "steadyState")}, runs
     for name in shop.ports:

@@ -39,7 +39,7 @@ def test_a_task_brings_the_clients_that_judge_its_service(cluster: Cluster, shop
     view = cluster.wait_task(cluster.submit(document), 120)
     assert view["verdict"] == "failed", view
     assert re.search(
-        r"\d+ of \d+ requests of 'shoppers are served' failed|'shoppers are served' had no good answer", view["reason"]
+        r"\d+ of \d+ requests of 'shoppers are served' failed|'shoppers are served' was failing for", view["reason"]
     ), view
     assert last(shop.upstream), "it was well before"
     ended = time.monotonic()

@@ -13,7 +13,7 @@ from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
     ("status", "url", "verdict", "reason"),
     [
         (503, "", "passed", ""),  # what the service must answer then
-        (200, "", "failed", "'the shop answers' had no good answer for"),
+        (200, "", "failed", "'the shop answers' was failing for"),
         (200, "http://169.254.169.254/", "inconclusive", "only a peer with probe-link-local asks"),
     ],
 )

@@ -266,7 +266,7 @@ def test_a_program_that_pins_reaches_its_provider_and_has_not_survived(cluster: 
     ended = cluster.wait_task(task, 20)
     assert ended["verdict"] == "inconclusive"
     assert "could not touch 1 connection whose client refused the certificate of the proxy" in ended["reason"]
-    assert "certificate of pay 1 time; connections passed on unread: 2" in peer.cli("proxy", "list").stdout
+    assert "certificate of pay 1 time; connections passed through encrypted: 2" in peer.cli("proxy", "list").stdout
 
 
 def test_it_becomes_the_command(cluster: Cluster, tmp_path: Path) -> None:

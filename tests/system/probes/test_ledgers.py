@@ -168,7 +168,7 @@ def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, d
         "service"
     ]
     assert f" lost (#{kept + 1}-" in view["reason"]
-    assert rows["told"].endswith("that failed, none written all the same")
+    assert rows["told"].endswith("that failed, none stored anyway")
     report = cluster.leader().get(f"/api/v1/tasks/{task}/report")
     assert "p%40ss" not in str(report)
     assert any(one["name"] == "insert raftchaos_ledger" and one["failed"] for one in report["operations"]["faults"])

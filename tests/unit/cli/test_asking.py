@@ -106,7 +106,7 @@ async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served:
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
     done = await ask("fault", "list")
     assert (done.code, "no active faults" in done.out) == (4, False)
-    assert f"{served.peers[1].name} did not answer" in done.out
+    assert f"{served.peers[1].name} did not respond" in done.out
 
 
 @pytest.fixture

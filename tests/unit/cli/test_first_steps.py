@@ -108,7 +108,7 @@ AGAIN = f"raftchaos run {SLOW}"
         ("run port2-slow.yml", None, "cannot be read", AGAIN),
         ("run experiments", None, "another folder", "cd chaos && raftchaos run experiments"),
         ("run nowhere/x.yaml", None, "cannot be read", "raftchaos init"),
-        ("run chaos/peer.yaml", None, "settings of a peer", "raftchaos run chaos/experiments"),
+        ("run chaos/peer.yaml", None, "contains peer settings", "raftchaos run chaos/experiments"),
         ("run", None, "missing argument", "raftchaos run --help"),
         ("init", None, "no terminal", "raftchaos init --help"),
         ("stop", None, "no command 'stop'", "raftchaos halt"),

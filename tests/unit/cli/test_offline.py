@@ -67,11 +67,25 @@ def test_validate_as_json_and_yaml(raftchaos, tmp_path: Path) -> None:  # type: 
     assert yaml.safe_load(raftchaos("validate", str(file), "-o", "yaml").out) == {"documents": [expected]}
 
 
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["ci", "--single"], "--single applies only to join tokens"),
+        (["ci", "--join"], "found both a NAME and --join"),
+        ([], "found neither a NAME nor --join"),
+    ],
+)
+def test_token_create_names_the_wrong_argument(raftchaos, arguments: list[str], message: str) -> None:  # type: ignore[no-untyped-def]
+    done = raftchaos("token", "create", *arguments)
+    assert done.code == 2
+    assert message in done.err
+
+
 def test_a_variable_of_a_file_that_has_none(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "good.yaml"
     file.write_text(GOOD)
     done = raftchaos("validate", str(file), "--set", "proxy=payments")
-    assert (done.code, "no variable of the files (there are none)" in done.err) == (2, True)
+    assert (done.code, "the files define no such variable (there are none)" in done.err) == (2, True)
 
 
 def test_variables_are_set_by_whoever_calls(raftchaos, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]

@@ -59,13 +59,13 @@ def because(text: str, category: str | None = None) -> dict[str, Any]:
 
 def test_a_wait_says_at_once_that_the_service_broke() -> None:
     said: list[str] = []
-    broke = because("while redis refused connections, 'cart' had no good answer for 6 s", "steadyState")
+    broke = because("while redis refused connections, 'cart' was failing for 6 s", "steadyState")
     Lines(said.append).update(task(status="recovering", **broke))
     assert "recovering (the service failed: while redis refused" in said[0]
 
 
 def test_the_keyword_of_a_run_is_spelled_out_and_an_error_message_is_not() -> None:
-    assert explained("leaseEnded") == "the node could not reach a majority, so its faults ended by themselves"
+    assert explained("leaseEnded") == "the node could not reach a majority, so its faults were reverted automatically"
     assert explained("cannot start: unknown") == "cannot start: unknown"
 
 
@@ -147,7 +147,7 @@ def test_a_service_that_broke_is_followed_by_what_to_look_for(capsys: pytest.Cap
     broke = {"brokeIn": {"step": 0, "atMs": 2_000, "afterMs": 1_000}, "status": "aborted", "verdict": "failed"}
     render(*task_parts(task(steps=[hung], **broke)))
     shown = capsys.readouterr().out
-    assert "look for a client without a time-out" in shown
+    assert "look for a missing or long client timeout" in shown
     assert "the service failed" in shown
     assert "steadyState" not in shown
 
@@ -235,7 +235,7 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "1 of 3",
         "maxPercent 50",
         "latencyMs 100",
-        "first 2 to ask",
+        "first 2 available",
         "1 GiB of /dev/sda",
         "halted",
         "selfHarm",
@@ -382,7 +382,7 @@ def test_what_stayed_after_a_fault_has_its_interval() -> None:
     [
         (1.0, 0.6, "20.00 of 100 in the last minute"),
         (1.0, 1.0, "20.00 of 100"),
-        (0.0, 1.0, "20.00 of 100, no answers for 9 s"),
+        (0.0, 1.0, "20.00 of 100, no responses for 9 s"),
     ],
 )
 def test_a_score_says_of_which_time_it_is(availability: float, errors: float, told: str) -> None:

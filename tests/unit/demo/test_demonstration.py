@@ -58,4 +58,4 @@ def test_what_is_not_as_promised_is_told(
 ) -> None:
     render(*outcome_parts(found))
     shown = capsys.readouterr().out
-    assert (found.exit_code, told in shown, "was killed: 50 ms later node-2 led" in shown) == (code, True, True)
+    assert (found.exit_code, told in shown, "was killed: 50 ms later node-2 took over" in shown) == (code, True, True)

@@ -19,18 +19,18 @@ from tests.support.probe_results import STATUS_503
 FAILURE = describe_failure(STATUS_503)
 WRONG = observations.WrongAnswers("shop", 20, 7, STATUS_503)
 SILENT = observations.NoAnswerInTime("shop")
-SILENT_TEXT = "'shop' had no answer in time"
+SILENT_TEXT = "'shop' got no response in time"
 DB = NameSample.of(["db"])
 NODES = NameSample.of(["n1", "n2", "n3"])
 SLOWED = steady_state.ProxyFaultExposure("latency", DB, 10_000)
 SHORTAGE = observations.TooFewBaselineRequests("db", 0, 3, 20, 5)
 SHORTAGE_TEXT = "no requests reached db in 3 s, expected at least 20 in 5 s"
-LEDGER_DOUBT = "nobody can tell whether the confirmed writes of 'orders' are there"
+LEDGER_DOUBT = "could not verify the writes of 'orders'"
 NO_FAULT = search.NoFaultReachedRequests()
 NO_FAULT_TEXT = "no fault has reached a request: send some that need these proxies"
 
 EXAMPLES: list[tuple[AnyReason, str]] = [
-    (observations.TooManyErrors(WRONG, 0.05), f"7 of 20 answers of 'shop' were wrong ({FAILURE}), the limit is 5 %"),
+    (observations.TooManyErrors(WRONG, 0.05), f"7 of 20 checks of 'shop' failed ({FAILURE}), the limit is 5 %"),
     (
         observations.TooManyErrors(observations.FailedRequests("shop", 5600, 55), 0.01, too_close_to_tell=True),
         "55 of 5 600 requests of 'shop' failed, the limit is 1 %, too close to tell",
@@ -41,36 +41,36 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         observations.TooManyErrors(observations.LowThroughput("shop", 48, 80), 0.1),
-        "48 requests of 'shop' succeeded a second, promised: more than 80",
+        "48 requests of 'shop' succeeded per second, expected more than 80",
     ),
     (
         observations.OutageTooLong(WRONG, 7000),
-        f"'shop' had no good answer for 7 s: 7 of 20 answers were wrong ({FAILURE})",
+        f"'shop' was failing for 7 s: 7 of 20 checks failed ({FAILURE})",
     ),
     (
         observations.OutageTooLong(observations.FailedRequests("shop", 0, 0), 12_400),
-        "'shop' had no good answer for 12 s: the requests were not answered",
+        "'shop' was failing for 12 s: the requests got no response",
     ),
     (
         observations.OutageMaybeTooLong("shop", 0, 3000, 1000),
-        "'shop' had no good answer for 0 s to 3 s, the limit is 1 s",
+        "'shop' was failing for 0 s to 3 s, the limit is 1 s",
     ),
     (SILENT, SILENT_TEXT),
     (
         observations.NoGoodAnswer(observations.WrongAnswers("shop", 4, 4)),
-        "4 of 4 answers of 'shop' were wrong; a longer step would show whether that lasts",
+        "4 of 4 checks of 'shop' failed; a longer step would show whether that lasts",
     ),
-    (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was seen to be healthy for only 2.4 s of 20 s"),
-    (observations.AnswersMissing("shop", 5000), "the answers of 'shop' are missing for 5 s"),
+    (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was observed healthy for only 2.4 s of 20 s"),
+    (observations.AnswersMissing("shop", 5000), "the results of 'shop' are missing for 5 s"),
     (
         observations.AnswersMissing("shop", 5000, WRONG),
-        f"7 of 20 answers of 'shop' were wrong ({FAILURE}), and others are missing for 5 s",
+        f"7 of 20 checks of 'shop' failed ({FAILURE}), and others are missing for 5 s",
     ),
-    (observations.TooFewGoodAnswers("shop", 2), "'shop' has had only 2 good answers in a row so far"),
-    (observations.NotProbedYet("sh\nop"), "'sh?op' has not been asked yet"),
-    (observations.RequestsHanging("shop", 4), "no request to 'shop' was answered for 4 s"),
-    (observations.LatestRequestsFailed("shop"), "the last requests to 'shop' went wrong"),
-    (observations.NoNodeCanProbe("shop"), "'shop': no active node can ask it"),
+    (observations.TooFewGoodAnswers("shop", 2), "'shop' has passed only 2 checks in a row so far"),
+    (observations.NotProbedYet("sh\nop"), "'sh?op' has not run yet"),
+    (observations.RequestsHanging("shop", 4), "no request to 'shop' got a response for 4 s"),
+    (observations.LatestRequestsFailed("shop"), "the latest requests to 'shop' failed"),
+    (observations.NoNodeCanProbe("shop"), "'shop': no active node can run it"),
     (observations.ProbeCouldNotRun("shop", "n2", 3, STATUS_503), f"'shop' on n2: {FAILURE}, 3 times in a row"),
     (observations.ProbeNotReported("shop", "n2", 9.2), "'shop': n2 has not reported it for 9 s"),
     (
@@ -78,13 +78,16 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "'shop': no request came through the proxies for 60 s",
     ),
     (SHORTAGE, SHORTAGE_TEXT),
-    (observations.NoWriteConfirmed("orders"), "no write of 'orders' is confirmed yet"),
-    (observations.NoWriteConfirmed("orders", "n1", STATUS_503), f"no write of 'orders' is confirmed on n1: {FAILURE}"),
+    (observations.NoWriteConfirmed("orders"), "no write of 'orders' has been confirmed yet"),
+    (
+        observations.NoWriteConfirmed("orders", "n1", STATUS_503),
+        f"no write of 'orders' has been confirmed on n1: {FAILURE}",
+    ),
     (steady_state.NodeAbsent("n2", "peerRestarted", 13_000), "the peer on n2 was restarted 13 s after the fault began"),
     (steady_state.NodeUnhealthy("n1", "its event loop is late", None), "n1 was not healthy (its event loop is late)"),
     (
         steady_state.KubeletProbesHit(24_400, 2),
-        "pods were not ready for 24 s, and containers started again 2 times: the fault hit the kubelet's probes as "
+        "pods were not ready for 24 s, and containers restarted 2 times: the fault hit the kubelet's probes as "
         "well, which cannot be distinguished over TLS",
     ),
     (steady_state.OtherTasksActive(NameSample.of(["other"])), "faults of 'other' were active then, or just before"),
@@ -100,26 +103,26 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         ),
         f"while the connections of db were reset for 5 s, and between the pulses, {SILENT_TEXT}",
     ),
-    (steady_state.StepNeverActive("one", ""), "the step 'one' did not take place: unknown reason"),
+    (steady_state.StepNeverActive("one", ""), "the step 'one' did not run: unknown reason"),
     (steady_state.FaultsStillActive(), "its faults are active"),
     (
         steady_state.FaultsSurvived(SLOWED, "shop", False, 19, 0, 0, 5),
-        "while db was slowed for 10 s, none of 19 answers of 'shop' were wrong",
+        "while db was slowed for 10 s, none of 19 checks of 'shop' failed",
     ),
     (
         steady_state.FaultsSurvived(steady_state.MultiStepExposure(2, 90_000), "shop", True, 1060, 1, 2500, 5),
-        "under 2 faults for 90 s, 1 of 1 060 requests of 'shop' was wrong; the longest outage lasted 2.5 s, "
-        "and 5 s are tolerated",
+        "under 2 faults for 90 s, 1 of 1 060 requests of 'shop' failed; the longest outage lasted 2.5 s, "
+        "within the limit of 5 s",
     ),
     (
         steady_state.NoProbeRanDuringFaults(steady_state.SearchExposure(60_000)),
-        "after searching for 60 s, no probe was asked",
+        "after searching for 60 s, no probe ran",
     ),
     (
         steady_state.NotCheckedDuringFaults(
             steady_state.ProxyFaultExposure("latency", NameSample.of(["a", "b"]), 1000)
         ),
-        "while a, b were slowed for 1 s, nothing was promised",
+        "while a, b were slowed for 1 s, the service was not checked",
     ),
     (steady_state.NotRecovered(60, SILENT), f"it had not recovered 60 s after the last fault: {SILENT_TEXT}"),
     (steady_state.RecoveryUnknown(60, SILENT), f"60 s after the last fault: {SILENT_TEXT}"),
@@ -134,21 +137,21 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         steady_state.TargetNotBack("kill", SILENT),
-        f"the step 'kill' ended before its target was back; until the last error, {SILENT_TEXT}; "
+        f"the step 'kill' ended before its target had recovered; until the last error, {SILENT_TEXT}; "
         "give the step a longer durationSeconds",
     ),
     (
         steady_state.PeriodicOutage("shop", 30_000),
-        "'shop' finds an outage about every 30 s, also without faults; to see whether they began with the faults, "
+        "'shop' sees an outage about every 30 s, even without faults; to see whether they began with the faults, "
         "give the first step a longer delayBeforeSeconds",
     ),
     (
         steady_state.ErrorsOutsideFaults("shop", 60, 20, 3500),
-        "from the first fault to the end 'shop' found 20 of 60 wrong, and its longest outage lasted 3.5 s",
+        "from the first fault to the end, 'shop' failed 20 of 60 times, and its longest outage lasted 3.5 s",
     ),
-    (steady_state.ClientsUnanswered(9, 10), "in 9 of 10 s no request was answered"),
+    (steady_state.ClientsUnanswered(9, 10), "in 9 of 10 s no request got a response"),
     (steady_state.ClientsAllFailed(58, 60), "in 58 of 60 s every request failed"),
-    (steady_state.ClientRequestCount(0, 0), "no request came"),
+    (steady_state.ClientRequestCount(0, 0), "no requests arrived"),
     (steady_state.ClientRequestCount(1, 0), "the only request did not fail"),
     (steady_state.ClientRequestCount(1200, 0), "none of 1 200 requests failed"),
     (
@@ -160,24 +163,24 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (Abridged("stepFailed", "the step…"), "the step…"),
     (
         assertions.GoodAnswerShare("shop", 60, 0.5, 0.9),
-        "'shop' held for 50 % of 60 answers under faults, expected at least 90 %",
+        "'shop' passed 50 % of 60 checks during the faults, expected at least 90 %",
     ),
-    (assertions.NoAnswersDuringFaults("shop"), "'shop' saw nothing under faults"),
-    (assertions.ProbeRecovered("shop", 2.5, 5), "'shop' held 2.5 s after the last fault, expected within 5 s"),
+    (assertions.NoAnswersDuringFaults("shop"), "'shop' has no results from the time of the faults"),
+    (assertions.ProbeRecovered("shop", 2.5, 5), "'shop' recovered 2.5 s after the last fault, expected within 5 s"),
     (
         assertions.ProbeHealthyAtOnce("shop", 5),
-        "'shop' held from its first answer after the last fault on, expected within 5 s",
+        "'shop' was healthy at its first check after the last fault, expected within 5 s",
     ),
-    (assertions.ProbeStillFailing("shop", 5), "'shop' does not hold again after the last fault, expected within 5 s"),
-    (assertions.RecoveryTimeUnknown("shop"), "it is unknown when 'shop' held again after the last fault"),
+    (assertions.ProbeStillFailing("shop", 5), "'shop' has not recovered since the last fault, expected within 5 s"),
+    (assertions.RecoveryTimeUnknown("shop"), "it is unknown when 'shop' recovered after the last fault"),
     (assertions.FaultDetected("pager", 3, 10), "'pager' detected the first fault after 3.0 s, expected within 10 s"),
     (
         assertions.FaultDetected("pager", 15, 10),
         "'pager' detected the first fault only after 15.0 s, expected within 10 s",
     ),
     (assertions.FaultNotDetected("pager", 10), "'pager' did not detect the faults, expected within 10 s"),
-    (assertions.AlarmBeforeFaults("pager"), "'pager' was not as expected before the first fault already"),
-    (assertions.DetectorCouldNotRun("pager"), "'pager' could not be asked while faults were active"),
+    (assertions.AlarmBeforeFaults("pager"), "'pager' was already failing before the first fault"),
+    (assertions.DetectorCouldNotRun("pager"), "'pager' could not run while faults were active"),
     (
         assertions.FaultsTooShortToDetect("pager", 4),
         "'pager' did not detect the faults, but they were active for only 4 s",
@@ -185,45 +188,50 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (assertions.NoBaselineRate(SHORTAGE), f"{SHORTAGE_TEXT} before the first fault"),
     (
         assertions.NoRateDuringFaults("db"),
-        "no data of what reached db under faults: it was gone, or refused connections",
+        "no traffic data for db during the faults: it was removed, or refused connections",
     ),
-    (assertions.RequestsNotCountable("db"), "db relays no HTTP, so its requests cannot be counted"),
+    (assertions.RequestsNotCountable("db"), "db does not relay HTTP, so its requests cannot be counted"),
     (
         assertions.RetryAmplification("db", 3, 20, 60, 2),
-        "3 times as many requests reached db while faults were active as before (60 a second, 20 before), "
+        "3 times as many requests reached db while faults were active as before (60 per second, 20 before), "
         "expected less than 2 times",
     ),
-    (assertions.BaselineRateTooLow("db", 0.5), "only 0.5 requests a second reached db before the first fault: too few"),
+    (
+        assertions.BaselineRateTooLow("db", 0.5),
+        "only 0.5 requests per second reached db before the first fault: too few",
+    ),
     (
         assertions.RequestsStopped("db", 14, 10),
         "requests to db stopped only 14 s after the first fault, expected within 10 s",
     ),
     (
         assertions.RequestsContinued("db", 20, 10),
-        "requests to db did not stop (20 a second) while faults were active, expected within 10 s",
+        "requests to db did not stop (20 per second) while faults were active, expected within 10 s",
     ),
     (
         assertions.FaultsTooShortForBreaker("db", 20, 8),
-        "requests to db did not stop (20 a second), but faults were active for only 8 s",
+        "requests to db did not stop (20 per second), but faults were active for only 8 s",
     ),
     (assertions.UnexplainedAnomalies(0, 0), "no anomaly that no fault explains"),
     (
         assertions.UnexplainedAnomalies(2, 0, STATUS_503, "n1"),
         f"2 anomalies that no fault explains: {FAILURE} on n1; expected at most 0",
     ),
-    (assertions.AnomaliesNotReported("n3"), "n3 has not said which anomalies it found"),
-    (assertions.WritesVerified("orders", 100, 0, 0, complete=True), "all 100 confirmed writes of 'orders' are there"),
+    (assertions.AnomaliesNotReported("n3"), "n3 has not reported its anomalies"),
+    (
+        assertions.WritesVerified("orders", 100, 0, 0, complete=True),
+        "all 100 confirmed writes of 'orders' were read back",
+    ),
     (
         assertions.WritesVerified("orders", 100, 3, 1, True, assertions.DefectiveWrites(4, ((7, 9),), 2300, 3200)),
-        "of 100 confirmed writes of 'orders', 4 lost (#7-9, … at +2.3 to +3.2 s); "
-        "of 3 that failed, 1 written all the same",
+        "of 100 confirmed writes of 'orders', 4 lost (#7-9, … at +2.3 to +3.2 s); of 3 that failed, 1 stored anyway",
     ),
     (
         assertions.LedgerNotCompared("orders", "n1"),
-        f"{LEDGER_DOUBT}: the book of n1 was not compared: the task ended before, or the book was lost",
+        f"{LEDGER_DOUBT}: the task ended before n1 read them back, or its record of them was lost",
     ),
     (assertions.LedgerComparisonFailed("orders", "n1", STATUS_503), f"{LEDGER_DOUBT}: {FAILURE} (n1)"),
-    (assertions.LedgerLost("orders"), f"{LEDGER_DOUBT}: a node that sent them was lost with its book"),
+    (assertions.LedgerLost("orders"), f"{LEDGER_DOUBT}: a node that sent them was lost, along with its record of them"),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
         execution.StepFailed("one", "n2", "lost", "nodeFailed", may_have_happened=True),
@@ -237,15 +245,15 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.StartHookFailed("warm", STATUS_503), f"'warm' failed, so no fault was injected: {FAILURE}"),
     (execution.EndHookFailed("mark", STATUS_503), f"the last hook 'mark' failed: {FAILURE}"),
     (execution.NoNodeMatched(), "no node matched"),
-    (execution.NoConditionHeld(), "no step took place, since no condition held"),
+    (execution.NoConditionHeld(), "no step ran, because no condition was met"),
     (
         execution.StepIncomplete("one", "n1", False, "nodeDrained"),
-        "the step 'one' did not take place on n1: nodeDrained",
+        "the step 'one' did not run on n1: nodeDrained",
     ),
     (execution.StepCutShort("one", "paused"), "the step 'one' was cut short: paused"),
     (
         execution.FaultFellShort("disk_fill", "one", "n1", execution.AmountNotReached("diskSpace", 0.004)),
-        "disk_fill of the step 'one' reached 0.4 % of the promised disk space on n1",
+        "disk_fill of the step 'one' reached 0.4 % of the requested disk space on n1",
     ),
     (
         execution.FaultFellShort("redis_error", "one", "n1", execution.ConnectionsUnreadable({"unread_compressed": 2})),
@@ -256,7 +264,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.DeadlinePassed(60), "it did not end within 60 s"),
     (
         execution.HealthNeverEstablished(SILENT),
-        f"it did not begin because it is not known yet whether the service is healthy ({SILENT_TEXT})",
+        f"it did not start because it is not yet known whether the service is healthy ({SILENT_TEXT})",
     ),
     (execution.NeverApproved(), "it was not approved"),
     (execution.RunUnfinished("t/1/0/n1/1", "planned", "limit"), "t/1/0/n1/1 was planned (limit)"),
@@ -267,19 +275,19 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.ReplacedBySchedule(), "replaced"),
     (execution.RestoredFromBackup(), "halted: the cluster was restored from a backup"),
     (execution.RolloutPosition(2, 3, 2), "in stage 2 of 3 (2 nodes)"),
-    (execution.ContinuedWithoutNodes(NODES), "it went on without n1, n2 and 1 more (continueOnFailure)"),
+    (execution.ContinuedWithoutNodes(NODES), "it continued without n1, n2 and 1 more (continueOnFailure)"),
     (execution.BreakingPoint("slow", "latencyMs", survives=60, breaks=70), "slow: survives latencyMs 60, breaks at 70"),
     (execution.BreakingPoint("slow", "latencyMs", survives=140), "slow: survives latencyMs up to 140"),
-    (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: breaks at latencyMs 50 already"),
+    (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: already breaks at latencyMs 50"),
     (execution.BreakingPoint("slow", "latencyMs", unclear=50), "slow: nothing is known; at 50 the result is unclear"),
-    (search.EntryLost("n1", "nodeFailed"), "no node with the entry is left, the last loss was n1: nodeFailed"),
+    (search.EntryLost("n1", "nodeFailed"), "no node with the entry proxy is left; the last one was n1: nodeFailed"),
     (search.ProxyLeftSearch("db"), "no node with the proxy db took part until the end: run it again"),
-    (search.FindingsFull(), "the log has no room for more weak spots: mend these, or list them in `known`"),
-    (search.FailureBudgetSpent(), "no more requests may fail: raise `failedRequestsAtMost`"),
-    (search.FailureBudgetSpent(50), "50 requests failed, and no more may: raise `failedRequestsAtMost`"),
+    (search.FindingsFull(), "no more weak spots can be stored: fix these, or list them in `known`"),
+    (search.FailureBudgetSpent(), "the limit on failed requests was reached: raise `failedRequestsAtMost`"),
+    (search.FailureBudgetSpent(50), "50 requests failed, which is the limit: raise `failedRequestsAtMost`"),
     (
         search.SearchOutOfTime(300),
-        "the deadline came first: raise `deadlineSeconds` by about 5 min, or `customersPercent`",
+        "the search ran out of time: raise `deadlineSeconds` by about 5 min, or `customersPercent`",
     ),
     (search.SetInDoubt(Doubt.RARE), "too few requests used them: send more, or raise `customersPercent`"),
     (search.SetRunEnded("paused"), "paused"),
@@ -295,7 +303,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (search.SetsUndecided(1, 3, "sets", ("a",), SILENT), f"1 of 3 sets undecided, such as a: {SILENT_TEXT}"),
     (
         search.SearchUnfinished(search.SearchOutOfTime(samples_customers=False)),
-        "it was not finished: the deadline came first: raise `deadlineSeconds`",
+        "it was not finished: the search ran out of time: raise `deadlineSeconds`",
     ),
     (
         search.ProxiesNotReached(DB, Passing.DROPPED, "baggage", "shop", False),
@@ -326,16 +334,16 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "no weak spot in 30 s: 6 of 9 faults held, 1 not reached without another fault, 2 never used by one request",
     ),
     (search.SearchCost(1200, 0), "of 1 200 requests that took part, none failed"),
-    (search.EndpointsLeftOut(("GET /a",)), "too rare or too faulty to be searched: GET /a"),
+    (search.EndpointsLeftOut(("GET /a",)), "too rare or failing too often to be searched: GET /a"),
     (search.NotTriedTogether(NameSample.of(["a", "b"])), "not tried together: a, b"),
-    (search.TrafficSurveyed(1, 10), "looked at 1 request in 10 s, without any fault"),
+    (search.TrafficSurveyed(1, 10), "observed 1 request in 10 s, without any fault"),
     (search.EntryAbsent("shop"), "the proxy shop did not take part"),
-    (search.EntryIdle("shop"), "no request came to the proxy shop: let customers connect to it, or add `load`"),
-    (search.SearchCrashed(), "a defect of raftchaos has ended the search: see the log of the leader"),
+    (search.EntryIdle("shop"), "no request reached the proxy shop: point your clients at it, or add `load`"),
+    (search.SearchCrashed(), "a bug in raftchaos ended the search: see the leader's log"),
     (search.SearchEndedEarly(ReasonCategory.UNKNOWN, (SILENT,)), f"unknown: {SILENT_TEXT}"),
     (
         search.BystandersSuffered(None, (SILENT,), "latency at db"),
-        f"those who had drawn no fault suffered while everybody had latency at db: {SILENT_TEXT}",
+        f"requests without an injected fault were affected while all requests had latency at db: {SILENT_TEXT}",
     ),
 ]
 

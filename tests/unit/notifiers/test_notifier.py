@@ -133,7 +133,7 @@ async def test_other_answers_than_yes_are_a_failure(tmp_path: Path) -> None:
         return web.Response(status=500, text="boom")
 
     async with Receiver(answer) as receiver:
-        assert await failure(webhook(tmp_path, receiver.url)) == "found the status 500, expected 2xx"
+        assert await failure(webhook(tmp_path, receiver.url)) == "got status 500, expected 2xx"
 
 
 async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
@@ -143,7 +143,7 @@ async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
             return web.Response(status=307, headers={"Location": other.url})
 
         async with Receiver(answer) as receiver:
-            assert "the status 307" in await failure(webhook(tmp_path, receiver.url))
+            assert "status 307" in await failure(webhook(tmp_path, receiver.url))
         assert not other.got
 
 
@@ -155,7 +155,7 @@ async def test_one_that_hangs_is_given_up_in_time(tmp_path: Path, monkeypatch: p
         return web.Response()
 
     async with Receiver(answer) as receiver:
-        assert await failure(webhook(tmp_path, receiver.url)) == "no answer within 0.3 s"
+        assert await failure(webhook(tmp_path, receiver.url)) == "no response within 0.3 s"
 
 
 async def test_one_that_is_not_there_is_told_in_words(tmp_path: Path) -> None:

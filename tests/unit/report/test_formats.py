@@ -30,7 +30,7 @@ def test_the_page_needs_no_host_and_allows_none() -> None:
         assert not {"src", "href", "style", "onload", "onclick"} & set(attributes), attributes
     assert "144 of 1 200 requests of 'few requests fail' failed" in page.text
     assert "Broke after0.7\N{NO-BREAK SPACE}s of failing payments" in page.text
-    assert "The report lacks what node-2 has seen: it did not answer within 8 s." in page.text
+    assert "The report has no data from node-2: it did not answer within 8 s." in page.text
 
 
 def test_a_picture_shows_half_as_much_calm_as_the_experiment_lasted() -> None:
@@ -55,7 +55,7 @@ def test_a_run_tells_how_long_its_target_was_away(form: str) -> None:
     first, *others = report.task.steps
     killed = replace(first, runs=(replace(first.runs[0], effects=({"touched": 1, "away_ms": 4200},)),))
     told = rendered(replace(report, task=replace(report.task, steps=(killed, *others))), form=form)
-    assert "1 (away for 4.2\N{NO-BREAK SPACE}s)" in told.replace("\\", "")
+    assert "1 (down for 4.2\N{NO-BREAK SPACE}s)" in told.replace("\\", "")
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
@@ -93,7 +93,7 @@ def test_each_form_says_what_became_of_each_assertion() -> None:
     good, unmet, unseen = (assertion.told for assertion in report.task.service.assertions)
     assert report.task.reason_category is ReasonCategory.ASSERTION
     assert report.sentence == f"an assertion does not hold: {unmet}"
-    assert "Look at the logs of the service at the times" in advice(report)[0].text
+    assert "Check the service's logs for the times" in advice(report)[0].text
     (suite,) = JUnitXml.fromstring(rendered(report, form="junit").encode())
     found = {case.name: [type(result) for result in case.result] for case in suite if "assertions" in case.classname}
     assert found == {"good": [], "unmet": [Failure], "unseen": [Error]}

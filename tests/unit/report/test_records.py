@@ -130,7 +130,7 @@ def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
     assert [place - BEFORE for place in seen.hung] == list(range(3, 11))
     faults = seen.phases["faults"]
     assert (faults.failed, faults.hung_seconds) == (0, 8)
-    assert of_phase(faults)[1].replace("\u00a0", " ") == "0 %, no answer for 8 s"
+    assert of_phase(faults)[1].replace("\u00a0", " ") == "0 %, no response for 8 s"
 
 
 def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:

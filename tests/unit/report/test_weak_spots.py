@@ -106,12 +106,12 @@ def test_a_look_says_what_a_search_would_meet() -> None:
     look = SEARCH + "    lookOnly: true\n"
     assert said(searched(replace(FINDINGS, weak_spots=(), cells=(*apart, *together)), look)).splitlines()[2:] == [
         "the header `baggage` arrives at: prices, catalogue, stock",
-        "faults for all requests, in turns, at: redis",
+        "faults for all requests, one at a time, at: redis",
         "one request uses prices together with: catalogue, stock",
         "not used together while nothing fails: catalogue + stock",
         "the search will take: about 3 min",
     ]
-    assert "no request came to the entry" in said(searched(Findings(seconds=60.0), look))
+    assert "no request reached the entry proxy" in said(searched(Findings(seconds=60.0), look))
 
 
 def test_a_search_without_requests_says_so() -> None:
