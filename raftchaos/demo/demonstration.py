@@ -87,7 +87,8 @@ class Demonstration:
 
     def __init__(self, say: Callable[[str], None], show: Callable[[TaskView], None]) -> None:
         """`say` takes what happens, `show` the task after each change."""
-        self._say, self._show = say, show
+        self._say = say
+        self._show = show
         self._view: TaskView | None = None
         self._changed = asyncio.Event()
         self.family = ""

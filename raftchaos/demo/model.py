@@ -25,7 +25,8 @@ from raftchaos.http_client import http_session
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
 _PAUSE: Final = 0.01  # seconds between two words
 _PATIENCE: Final = 0.5  # seconds for an answer of the model: probes wait for one
-_DATA, _DONE = b"data: ", b"[DONE]"
+_DATA = b"data: "
+_DONE = b"[DONE]"
 
 
 def _completion(kind: str, **choice: Any) -> str:

@@ -65,7 +65,8 @@ async def stay(peer: PeerProcess) -> None:
 
 async def _serve(stack: AsyncExitStack, app: web.Application) -> str:
     """Serves it on a free port until the stack is closed, and returns the address."""
-    runner, port = web.AppRunner(app, access_log=None, shutdown_timeout=1), free_port()
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=1)
+    port = free_port()
     await runner.setup()
     stack.push_async_callback(runner.cleanup)
     await web.TCPSite(runner, _HOST, port).start()

@@ -154,7 +154,8 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument("--database", type=Path, help="SQLite file (payments)")
     parser.add_argument("--https", type=Path, metavar="FILE", help="speak HTTPS; its new certificate (payments)")
     words = parser.parse_args(argv)
-    hosts, context = {"127.0.0.1"}, None
+    hosts = {"127.0.0.1"}
+    context = None
     if words.role == "payments":
         if words.database is None:
             parser.error("payments needs --database")

@@ -73,7 +73,8 @@ class Stage:
         """Starts its front, in place of an earlier release of it."""
         if self._front is not None:
             await self._front.stop()
-        front, proxies = self.shop.split("/")[2], ",".join(self.proxies.values())
+        front = self.shop.split("/")[2]
+        proxies = ",".join(self.proxies.values())
         self._front = self._child("front", *SHOP, "front", "--port", _port(front), "--payments", proxies, *words)
         await self._front.start()
         await self._front.wait_answers(front, "/healthz")

@@ -80,7 +80,8 @@ def check_disk(data_dir: Path) -> Check:
         if not os.access(place, os.W_OK | os.X_OK):
             problems.append(f"this user may not write to {place}")
     except MachineUnusable as error:
-        problems, fix = [error.message], str(error.hint)
+        problems = [error.message]
+        fix = str(error.hint)
     except OSError as error:
         problems = [f"cannot look at {place}: {error.strerror}"]
     if problems:

@@ -80,7 +80,8 @@ def _free_name(folder: Path) -> dict[str, str]:
     """That of the project, or with a number if there was ever a peer of that name: two projects share nothing. Where
     this user has no state directory, as in many containers, the peer's data is in the folder of its config file."""
     own = name_from(absolute(folder).parent.name) or default_name()
-    name, numbers = own, itertools.count(2)
+    name = own
+    numbers = itertools.count(2)
     try:
         while default_data_dir(name).exists():
             name = f"{own[:58]}-{next(numbers)}"

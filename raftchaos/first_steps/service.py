@@ -61,11 +61,13 @@ def read_service(text: str) -> Service:
     """The service at a URL or HOST:PORT. Raises UsageError."""
     text = text.strip()
     refuse_unix(text, "a probe asks over TCP: name the web server in front of it, or let it listen at a port, too")
-    url, guessed = text, False
+    url = text
+    guessed = False
     if "://" not in text:
         address, slash, _ = text.partition("/")
         parse_address(address, what="the service")
-        url, guessed = f"http://{text}{'' if slash else '/'}", not slash
+        url = f"http://{text}{'' if slash else '/'}"
+        guessed = not slash
     if not is_url(url):
         raise UsageError(f"found {text[:80]!r} for the service, expected a URL such as http://127.0.0.1:8080/")
     parts = urlsplit(url)
@@ -85,7 +87,8 @@ async def look(service: Service) -> tuple[Service, Seen]:
     from raftchaos.probes.means import Own
     from raftchaos.probes.reaching import Unreached, Way
 
-    way, began = Way(Own(Allowed())), time.monotonic()
+    way = Way(Own(Allowed()))
+    began = time.monotonic()
     try:
         async with asyncio.timeout(_PATIENCE):
             try:

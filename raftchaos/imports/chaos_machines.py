@@ -17,7 +17,8 @@ def on_machines(spec: Part) -> tuple[list[Fault], dict[str, Any]]:
     """The faults, and the fields that say on which nodes."""
     action = spec.text("action")
     spec.ignore(NeverMatters.MESH_MACHINE)
-    where, said = _nodes(spec), spec.part(action)
+    where = _nodes(spec)
+    said = spec.part(action)
     if action not in _ACTIONS:
         family = action.partition("-")[0]
         nearest = _NEAREST.get(action) or _NEAREST.get(family, "partition, which cuts a machine off")
@@ -77,7 +78,8 @@ def independent(part: Part) -> None:
 
 def busy(cpu: Part) -> list[Fault]:
     """CPUs that are kept busy; a load of 0 is none."""
-    workers, load = cpu.number("workers") or 1, cpu.number("load")
+    workers = cpu.number("workers") or 1
+    load = cpu.number("load")
     return [] if load == 0 else [("cpu_load", {"workers": workers, "percent": load or 100})]
 
 

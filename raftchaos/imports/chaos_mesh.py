@@ -45,11 +45,13 @@ def add(
 
 def effect(kind: str, spec: Part, namespace: str) -> tuple[list[Fault], dict[str, Any], float | None]:
     """What a resource does, where, and how many seconds; None: until it is deleted."""
-    seconds, interval = spec.seconds("duration", "duration_seconds"), short_interval(spec.peek("scheduler"), "cron")
+    seconds = spec.seconds("duration", "duration_seconds")
+    interval = short_interval(spec.peek("scheduler"), "cron")
     if kind == "PhysicalMachineChaos":
         faults, where = on_machines(spec)
     elif kind in IN_PODS:
-        faults, where = IN_PODS[kind](spec, namespace), chosen(spec, namespace)
+        faults = IN_PODS[kind](spec, namespace)
+        where = chosen(spec, namespace)
         if kind == "HTTPChaos":
             faults = on_port(faults, where)
     else:
@@ -108,7 +110,8 @@ def _network(spec: Part) -> list[Fault]:
 
 def network_delay(spec: Part) -> dict[str, Any]:
     """The parameters of network_delay for all that netem does to packets but dropping them."""
-    delay, found = spec.part("delay"), dict[str, Any]()
+    delay = spec.part("delay")
+    found = dict[str, Any]()
     independent(delay)
     if "latency" in delay:
         found["delayMs"] = whole(1000 * (delay.seconds("latency") or 0))
@@ -137,7 +140,8 @@ def _stress(spec: Part, _: str) -> list[Fault]:
         return _stress_ng(spec, free)
     faults: list[Fault] = []
     stressors = spec.part("stressors")
-    cpu, memory = stressors.part("cpu"), stressors.part("memory")
+    cpu = stressors.part("cpu")
+    memory = stressors.part("memory")
     if "workers" in cpu or "load" in cpu:
         faults += busy(cpu)
     if "size" in memory or "workers" in memory:

@@ -28,7 +28,8 @@ def translate(source: Part) -> list[dict[str, Any]]:
 def schedule(source: Part) -> list[dict[str, Any]]:
     """A Schedule: the experiment that it repeats."""
     name, namespace = named(source, "schedule")
-    spec, experiment = source.part("spec"), Experiment(name)
+    spec = source.part("spec")
+    experiment = Experiment(name)
     kind = spec.text("type")
     inner = spec.part(_field(kind))
     experiment.repeat(spec)
@@ -59,7 +60,10 @@ class _Workflow:
     """Lays the templates of a workflow on the time-line."""
 
     def __init__(self, experiment: Experiment, spec: Part, templates: dict[str, Part], namespace: str) -> None:
-        self._experiment, self._spec, self._templates, self._namespace = experiment, spec, templates, namespace
+        self._experiment = experiment
+        self._spec = spec
+        self._templates = templates
+        self._namespace = namespace
         self._checks: list[tuple[Part, dict[str, Any], float]] = []  # each with its probe and its begin
         self._visits = 0
 
@@ -98,8 +102,10 @@ class _Workflow:
             return start + self._check(name, template, start, most)
         if kind == "Schedule":
             said = template.part("schedule")
-            kind, line = said.text("type"), said.text("schedule")
-            interval, part = interval_of(line) or DEFAULT_SECONDS, said.part(_field(kind))
+            kind = said.text("type")
+            line = said.text("schedule")
+            interval = interval_of(line) or DEFAULT_SECONDS
+            part = said.part(_field(kind))
             if not line.startswith("@every"):
                 said.leave_out(f"within an experiment {line!r} became every {DEFAULT_SECONDS:g} s")
             said.approximate(
@@ -136,7 +142,8 @@ class _Workflow:
     def place_checks(self) -> None:
         """Says in which phases the checks are asked, once all faults are on the time-line."""
         effects = self._experiment.effects
-        first, last = min((one.start for one in effects), default=0), max((one.end for one in effects), default=0)
+        first = min((one.start for one in effects), default=0)
+        last = max((one.end for one in effects), default=0)
         for template, probe, start in self._checks:
             if start >= last:
                 probe["during"] = ["after"]

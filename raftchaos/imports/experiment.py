@@ -80,7 +80,8 @@ class Experiment:
         found, same = cron(rest)
         if not same:
             source.leave_out(f"no cron line says {rest!r}; here it runs at {found!r}")
-        deadline, history = source.number("startingDeadlineSeconds"), source.number("historyLimit")
+        deadline = source.number("startingDeadlineSeconds")
+        history = source.number("historyLimit")
         said: dict[str, Any] = {
             "cron": found,
             "timeZone": zone.rpartition("=")[2] or source.text("timezone"),
@@ -175,7 +176,8 @@ def _each(where: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     pods = where.get("targetPods")
     if not pods:
         return [where]
-    spaces, labels = _listed(pods["namespace"]), pods.get("selector", {})
+    spaces = _listed(pods["namespace"])
+    labels = pods.get("selector", {})
     chosen = [dict(zip(labels, values, strict=True)) for values in product(*map(_listed, labels.values()))]
     return [
         {**where, "targetPods": {**pods, "namespace": space, **({"selector": one} if one else {})}}

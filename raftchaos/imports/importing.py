@@ -65,7 +65,8 @@ def _unsupported_tool(source: Part) -> str | None:
 def _translator(source: Part) -> Translate | None:
     if _unsupported_tool(source):
         return None
-    version, kind = source.text("apiVersion"), str(source.peek("kind"))
+    version = source.text("apiVersion")
+    kind = str(source.peek("kind"))
     if version == API_VERSION:
         source.lose("this is a document of raftchaos already: `raftchaos run` takes it as it is")
         return lambda _: []

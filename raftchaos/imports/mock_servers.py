@@ -59,7 +59,8 @@ def _errors(said: Part) -> list[Fault]:
 
 def _limited(said: Part) -> list[Fault]:
     limit = {"requestsPerSecond": said.number("requests_per_second") or 100, "burst": said.number("burst_size") or 10}
-    single, route = said.flag("per_ip"), said.flag("per_endpoint")
+    single = said.flag("per_ip")
+    route = said.flag("per_endpoint")
     if single and route:
         said.leave_out("the limit is for each client, not also for each endpoint")
     return [("rate_limit", {**limit, "per": "clientAddress" if single else "route" if route else "proxy"})]
@@ -100,11 +101,17 @@ KNOWN: Final[dict[str, dict[str, Any]]] = {
     },
     "cascadingfailure": {
         "latency": {"random_delay_range_ms": [1000, 5000], "probability": 0.7},
-        "fault_injection": {"http_errors": [500, 503], "http_error_probability": 0.3, "connection_errors": True,
-                            "connection_error_probability": 0.1, "timeout_errors": True, "timeout_probability": 0.2},
+        "fault_injection": {
+            "http_errors": [500, 503],
+            "http_error_probability": 0.3,
+            "connection_errors": True,
+            "connection_error_probability": 0.1,
+            "timeout_errors": True,
+            "timeout_probability": 0.2,
+        },
         "rate_limit": {"requests_per_second": 10, "burst_size": 2, "per_ip": True},
     },
     "peaktraffic": {"rate_limit": {"requests_per_second": 50, "burst_size": 10, "per_endpoint": True}},
     "slowbackend": {"latency": {"fixed_delay_ms": 2000, "jitter_percent": 10}},
-}  # fmt: skip
+}
 """What the scenarios that it brings along do, by the letters of their names."""

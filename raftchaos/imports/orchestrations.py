@@ -40,7 +40,9 @@ def translate(source: Part) -> list[dict[str, Any]]:
         times = spec.number("max_iterations", "maxIterations") or _MOST
         experiment.spec["maxIterations"] = min(int(times), _MOST)
     spec.approximate("without `loopOrchestration` it runs once, there and here", "max_iterations", "maxIterations")
-    together, now, places = spec.flag("parallel"), 0.0, _Places(services, namespace)
+    together = spec.flag("parallel")
+    now = 0.0
+    places = _Places(services, namespace)
     for step in spec.parts("steps"):
         end = _step(experiment, step, now, places)
         now = now if together else end
@@ -63,7 +65,8 @@ def _fill(spec: Part) -> None:
 def _hooks(experiment: Experiment, spec: Part) -> None:
     """Requests before and after an orchestration; others are told as lost."""
     for hook in spec.parts("hooks"):
-        name, when = hook.text("name", default="hook"), hook.text("type", "hookType", "hook_type")
+        name = hook.text("name", default="hook")
+        when = hook.text("type", "hookType", "hook_type")
         at = {"pre": "start", "post": "end"}.get(when.removesuffix("_orchestration"))
         for action in hook.parts("actions"):
             if at and action.text("type") == "http":
@@ -76,7 +79,8 @@ class _Places:
     """Where steps are done: at the services that they name, or at all of them."""
 
     def __init__(self, services: Mapping[str, Part], namespace: str) -> None:
-        self._services, self._namespace = services, namespace
+        self._services = services
+        self._namespace = namespace
 
     def of(self, parameters: Part, many: Mapping[str, int]) -> dict[str, Any]:
         """The fields of a step that say where; empty for nodes."""
@@ -89,7 +93,8 @@ class _Places:
 
     def _service(self, name: str, many: Mapping[str, int]) -> dict[str, Any]:
         part = self._services[name].again()
-        labels, namespace = labels_of(part.take("selector")), part.text("namespace")
+        labels = labels_of(part.take("selector"))
+        namespace = part.text("namespace")
         part.take("name")  # by which it was found
         part.decide(f"one pod of {name} each time; `percent: 100` takes all")
         more = {**({"selector": labels} if labels else {}), **many}
@@ -97,7 +102,8 @@ class _Places:
 
 
 def _step(experiment: Experiment, step: Part, now: float, places: _Places) -> float:
-    name, scenario = step.text("name", default="step"), step.peek("scenario")
+    name = step.text("name", default="step")
+    scenario = step.peek("scenario")
     now += step.seconds("delayBeforeSeconds", "delay_before_seconds") or 0
     length = step.seconds("durationSeconds", "duration_seconds", "duration") or DEFAULT_SECONDS
     going_on = {"continueOnFailure": True} if step.flag("continueOnFailure", "continue_on_failure") else {}

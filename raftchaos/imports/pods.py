@@ -23,7 +23,8 @@ _NODE: Final = "kubernetes.io/hostname"
 def named(source: Part, default: str) -> tuple[str, str]:
     """Return the name and the namespace of a resource. `default` stands in for a missing name."""
     metadata = source.part("metadata")
-    name, namespace = metadata.text("name", "generateName", default=default), metadata.text("namespace")
+    name = metadata.text("name", "generateName", default=default)
+    namespace = metadata.text("namespace")
     notes = metadata.part("annotations")
     notes.only(
         "experiment.chaos-mesh.org/pause", False, otherwise="it is paused there; here it runs when it is submitted"
@@ -76,7 +77,8 @@ def chosen(spec: Part, namespace: str) -> dict[str, Any]:
         selector.put("pods", dict.fromkeys(selector.texts("namespaces", "namespace") or [namespace], name))
     if node := fields.text("spec.nodeName"):
         selector.put("nodes", [node])
-    many, by_name = how_many(spec, "one"), selector.mapping("pods")
+    many = how_many(spec, "one")
+    by_name = selector.mapping("pods")
     if by_name:
         for other in selector.names:
             selector.approximate("the pods are named, so this selects nothing", other)
@@ -106,7 +108,8 @@ def _by_name(selector: Part, by_name: Mapping[str, object], how_many: Mapping[st
 def _by_labels(selector: Part, namespace: str, how_many: Mapping[str, int], *, complete: bool) -> dict[str, Any]:
     """The fields for pods that are selected by their labels, and those of their nodes; not `complete`: by more."""
     namespaces = selector.texts("namespaces", "namespace") or [namespace]
-    nodes, names = labels_of(selector.mapping("nodeSelectors")), selector.texts("nodes")
+    nodes = labels_of(selector.mapping("nodeSelectors"))
+    names = selector.texts("nodes")
     if names:
         nodes[_NODE] = names[0]
     if names[1:]:

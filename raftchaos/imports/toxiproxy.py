@@ -21,7 +21,8 @@ def translate(source: Part) -> list[dict[str, Any]]:
     source.ignore(NeverMatters.TOXIPROXY)
     by_name = source.part("proxies") if isinstance(source.peek("proxies"), dict) else source
     listed = source.parts("proxies") or source.parts("") or [_named(by_name, name) for name in by_name.names]
-    proxies, faults = [], []
+    proxies = []
+    faults = []
     for proxy in listed:
         name = node_name(proxy.text("name"))
         found = {"name": name, "listen": proxy.text("listen"), "upstream": proxy.text("upstream")}

@@ -155,7 +155,8 @@ class Tools:
             try:
                 return Task.of(await self._client.wait(task, timeout=patience))
             except TimeoutError:
-                seen, waited = Task.of(await self._client.task(task)), waited + patience
+                seen = Task.of(await self._client.task(task))
+                waited = waited + patience
             if waited >= seconds:
                 return seen
             await context.report_progress(waited, seconds, f"{seen.status}: {seen.progress:.0%} of its time")

@@ -176,7 +176,8 @@ class Proxy:
             written = {names[name]: msgspec.to_builtins(value) for name, value in parameters.items()}
             return self._chaos.fault(type_, {**written, "proxy": self.name})
 
-        fault.__name__, fault.__doc__ = type_, kind.summary
+        fault.__name__ = type_
+        fault.__doc__ = kind.summary
         fault.__signature__ = inspect.signature(kind.parameters)  # type: ignore[attr-defined]
         return fault
 

@@ -75,7 +75,9 @@ class Explorer:
     ) -> None:
         self._reset: set[Proxy] = set()
         """Those that have requests, but none that a status can answer."""
-        self._chaos, self._call, self._patience = chaos, call, recover_within_seconds
+        self._chaos = chaos
+        self._call = call
+        self._patience = recover_within_seconds
         kinds = {"down": self._down, "slow": _slow} if kinds is None else kinds
         labels = [proxy.label for proxy in proxies]
         self._proxies = {one: one.label if labels.count(one.label) == 1 else one.name for one in proxies}
@@ -177,10 +179,13 @@ class Explorer:
 
     def _recover(self, faults: Names) -> None:
         """Neither a dead connection in a pool nor an open circuit breaker may count against the next set."""
-        deadline, missing, calls = time.monotonic() + self._patience, self._usual, 0
+        deadline = time.monotonic() + self._patience
+        missing = self._usual
+        calls = 0
         while True:
             call = self._under(())
-            missing, calls = missing - call.reached, calls + 1
+            missing = missing - call.reached
+            calls = calls + 1
             if call.error is None and not missing:
                 return
             if time.monotonic() >= deadline and calls >= _REPEATS:
