@@ -1,4 +1,8 @@
-"""The story: a cluster, a shop behind its proxies, an experiment, a killed leader, and everything put back."""
+"""The script of `raftchaos demo`.
+
+It starts a cluster and a shop, and runs the same experiment against two releases of the shop. It kills the leader
+during the second run, and finally verifies that no fault or process is left behind.
+"""
 
 from __future__ import annotations
 
@@ -21,24 +25,24 @@ from raftchaos.model.statuses import FINAL, Verdict
 from raftchaos.subprocesses import launch
 
 STEP_SECONDS = 5.0
-CALM = 3.0  # seconds without a fault before each step
+CALM = 3.0
 STEPS = (
     ("failing payments", "http_error", {"statusCode": 503}),
     ("slow payments", "latency", {"latencyMs": 200, "jitterMs": 50}),
 )
-KILL_IN_STEP = 1  # index of the step in which the leader is killed
+KILL_IN_STEP = 1  # The leader is killed during this step.
 TASK_PATIENCE = 80.0
 
 
 class Outcome(Part, frozen=True):
-    """What the demonstration found."""
+    """The results of the demonstration."""
 
     problems: list[str]
-    """What is not as it was promised; empty if all is."""
+    """The deviations from the expected course. The list is empty on success."""
     first_task: TaskView
-    """The experiment with the first release of the shop, which does not survive it."""
+    """The experiment on the first release of the shop, which is expected to fail."""
     task: TaskView
-    """The same with the next one, which does."""
+    """The same experiment on the second release, which is expected to pass."""
     failover: Failover
     faults_left: list[str]
     processes_left: list[str]
@@ -46,17 +50,19 @@ class Outcome(Part, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """0 if everything was as promised."""
+        """The exit code of the command, which is 0 if everything went as expected."""
         if self.faults_left or self.failover.fault_off_seconds is None:
             return RevertFailed.spec.exit_code
         return int(bool(self.problems))
 
 
 def document(url: str) -> dict[str, Any]:
-    """The orchestration: every node breaks its own proxy, one kind of fault after another. The shop is healthy if its
-    customers can check out at this URL."""
-    steadily: dict[str, Any] = {"name": "checkout", "type": "http", "parameters": {"url": url}}
-    steadily |= {"expect": {"status": 200}, "intervalSeconds": 0.2, "hiccupSeconds": 1}
+    """Return the experiment, in which every node injects one fault after another into its own proxy.
+
+    The shop counts as healthy while customers can check out at `url`.
+    """
+    probe: dict[str, Any] = {"name": "checkout", "type": "http", "parameters": {"url": url}}
+    probe |= {"expect": {"status": 200}, "intervalSeconds": 0.2, "hiccupSeconds": 1}
     steps = [
         {
             "name": name,
@@ -75,7 +81,8 @@ def document(url: str) -> dict[str, Any]:
         "spec": {
             "description": "Can customers check out while payments fail, or are slow?",
             "coordinationMode": "parallel",
-            "steadyState": [{**steadily, "during": ["chaos"]}],  # before and after, the customers tell
+            # The customers cover the time before and after.
+            "steadyState": [{**probe, "during": ["chaos"]}],
             "steps": steps,
             "safety": {"deadlineSeconds": 120},
         },
@@ -83,67 +90,72 @@ def document(url: str) -> dict[str, Any]:
 
 
 class Demonstration:
-    """One demonstration. `run` may be called once."""
+    """A single run of the demonstration. `run` may only be called once."""
 
-    def __init__(self, say: Callable[[str], None], show: Callable[[TaskView], None]) -> None:
-        """`say` takes what happens, `show` the task after each change."""
-        self._say = say
-        self._show = show
+    def __init__(self, on_message: Callable[[str], None], on_task_update: Callable[[TaskView], None]) -> None:
+        """Set the callbacks that receive progress messages and each new state of the task."""
+        self._say = on_message
+        self._show = on_task_update
         self._view: TaskView | None = None
         self._changed = asyncio.Event()
         self.family = ""
-        """Mark of all its processes, to end them when nothing can be awaited any more."""
+        """The marker of all the demo's processes, with which they can be killed when no event loop is available."""
 
     async def run(self) -> Outcome:
-        """Plays the whole story and ends everything that it started, whatever happens.
+        """Run the demonstration. Every process that it starts is stopped, even after an error.
 
-        Raises `MachineUnusable` if this machine does not let a peer or the shop start.
+        Raises:
+            HostEnvironmentError: A peer or the shop cannot start on this machine.
         """
-        began = time.monotonic()
+        started_at = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="raftchaos-demo-", ignore_cleanup_errors=True) as directory:
-            stage = Stage(Path(directory))
-            self.family = stage.family
+            processes = Stage(Path(directory))
+            self.family = processes.family
             try:
-                first, task, failover, faults = await self._play(stage)
+                first_task, task, failover, leftover_faults = await self._play(processes)
             except BaseExceptionGroup as group:
                 raise _first_of(group) from group
             finally:
                 self._say("stopping every process")
-                left = await stage.end()
-        left += [f"process {one.pid} still runs" for one in await asyncio.to_thread(launch.marked, stage.family)]
-        verdicts = (("needs payments", first, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
+                leftover_processes = await processes.end()
+        leftover_processes += [
+            f"process {process.pid} still runs" for process in await asyncio.to_thread(launch.marked, processes.family)
+        ]
+        verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
         problems = [
-            f"the shop that {shop} has the verdict {found.verdict}"
-            for shop, found, expected in verdicts
-            if found.verdict != expected
+            f"the shop that {shop} has the verdict {view.verdict}"
+            for shop, view, expected in verdicts
+            if view.verdict != expected
         ]
         if failover.fault_off_seconds is None:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")
-        problems += [f"left behind: {one}" for one in (*faults, *left)]
-        return Outcome(problems, first, task, failover, faults, left, time.monotonic() - began)
+        problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
+        return Outcome(
+            problems, first_task, task, failover, leftover_faults, leftover_processes, time.monotonic() - started_at
+        )
 
-    async def _play(self, stage: Stage) -> tuple[TaskView, TaskView, Failover, list[str]]:
-        """Everything between the start and the end of the processes."""
+    async def _play(self, processes: Stage) -> tuple[TaskView, TaskView, Failover, list[str]]:
+        """Start the processes and run both experiments. Return the tasks, the failover and any leftover faults."""
         self._say("starting three peers")
-        async with await stage.start_cluster() as client:
+        async with await processes.start_cluster() as client:
             self._say(f"the cluster is up: {(await client.status()).leader} leads")
-            await stage.start_shop(client)
+            await processes.start_shop(client)
             self._say("the shop is open, with payments behind the peers' proxies")
-            first = await self._task(client, stage.shop)
+            first_task = await self._task(client, processes.shop)
             self._say("a new release takes orders without payments, and charges later; the same experiment again")
-            await stage.open_shop("--charge-later")
+            await processes.open_shop("--charge-later")
             async with asyncio.TaskGroup() as group:
-                killing = group.create_task(self._kill_in_the_middle(stage, client))
-                task = await self._task(client, stage.shop)
+                failover_task = group.create_task(self._kill_in_the_middle(processes, client))
+                task = await self._task(client, processes.shop)
             faults = [
                 f"the fault {fault.run or fault.fault} at {name}"
-                for name, peer in stage.peers.items()
+                for name, peer in processes.peers.items()
                 for fault in await client.active_faults(peer=peer.listen)
             ]
-            return first, task, killing.result(), faults
+            return first_task, task, failover_task.result(), faults
 
     async def _task(self, client: Client, url: str) -> TaskView:
-        """Submits the orchestration and waits for its end."""
+        """Submit the experiment and wait until it ends."""
         self._view = None
         accepted = await client.submit(document(url))
         try:
@@ -158,33 +170,33 @@ class Demonstration:
         self._changed.set()
         self._show(view)
 
-    async def _kill_in_the_middle(self, stage: Stage, client: Client) -> Failover:
-        """Waits for the middle of the step, kills the leader, and starts it again."""
-        while not all_active(view := self._view, len(stage.peers)):
+    async def _kill_in_the_middle(self, processes: Stage, client: Client) -> Failover:
+        """Wait until the middle of the designated step, then kill the leader and restart it."""
+        while not all_active(view := self._view, len(processes.peers)):
             if view is not None and view.status in FINAL:
-                why = verdict_words(view) if view.verdict else view.reason
+                reason = verdict_words(view) if view.verdict else view.reason
                 raise MachineUnusable(
-                    f"the task {view.status} before the step in which its leader is killed: {why}",
+                    f"the task {view.status} before the step in which its leader is killed: {reason}",
                     hint="this machine may be too busy for it: try again under less load",
                 )
             await self._changed.wait()
             self._changed.clear()
         await asyncio.sleep(STEP_SECONDS / 2)
         self._say("killing the leader with SIGKILL, halfway through a step")
-        found = await fail_over(stage, client)
-        self._say(f"{found.leader} leads, and {found.killed} is back from its data directory")
-        return found
+        failover = await fail_over(processes, client)
+        self._say(f"{failover.leader} leads, and {failover.killed} is back from its data directory")
+        return failover
 
 
 def all_active(view: TaskView | None, count: int) -> bool:
-    """Whether `count` nodes have their fault of the step on in which the leader is killed."""
+    """Return whether at least `count` runs are active in the step during which the leader is killed."""
     runs = view.steps[KILL_IN_STEP].runs if view is not None and len(view.steps) > KILL_IN_STEP else ()
     return len([run for run in runs if run.status is RunStatus.ACTIVE]) >= count
 
 
 def _first_of(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """The error that a person can do something about, out of those of tasks that ended together."""
-    known: BaseException | None = group.subgroup(RaftchaosError)
-    while isinstance(known, BaseExceptionGroup):
-        known = known.exceptions[0]
-    return known or group
+    """Return the first `RaftchaosError` in a group, since the user can act on it, or else the group itself."""
+    error: BaseException | None = group.subgroup(RaftchaosError)
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error or group

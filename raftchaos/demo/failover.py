@@ -1,4 +1,4 @@
-"""Kills the leader in the middle of an experiment, and starts it again."""
+"""The demo's leader failover: killing the leader during an experiment, timing the recovery, and restarting it."""
 
 from __future__ import annotations
 
@@ -12,54 +12,60 @@ from raftchaos.errors import MachineUnusable, ProxyUnavailable
 from raftchaos.model.api.parts import Part
 from raftchaos.proxy.control import call_all
 
-_POLL = 0.02  # seconds between two questions
+_POLL = 0.02
 _PATIENCE = 15.0
-_RESTART_AFTER = 1.0  # seconds after the others have a leader again
+_RESTART_AFTER = 1.0  # The killed peer stays down this long after the failover.
 
 
 class Failover(Part, frozen=True):
-    """One loss of a leader. Seconds count from its SIGKILL."""
+    """The measurements of one leader failover. Times count from the SIGKILL unless noted otherwise."""
 
     killed: str
     leader: str
-    """Who leads since."""
+    """The name of the new leader."""
     without_leader_seconds: float
     fault_off_seconds: float | None
-    """Until the killed peer's proxy had no fault any more, as it says itself; None if it continued."""
+    """The time until the killed peer's data plane reported no fault, or None if the fault stayed active."""
     restarted_seconds: float
-    """How long the killed peer took to be ready again."""
+    """The time from restarting the killed peer until it was ready."""
 
 
-async def fail_over(stage: Stage, client: Client) -> Failover:
-    """Returns once another peer leads and the killed one is back. Raises MachineUnusable if that takes too long."""
+async def fail_over(processes: Stage, client: Client) -> Failover:
+    """Kill the leader, wait for a new one, and restart the killed peer.
+
+    Raises:
+        HostEnvironmentError: There is no leader, or the election or the restart takes too long.
+    """
     killed = (await client.status()).leader
-    if killed not in stage.peers:
+    if killed not in processes.peers:
         raise MachineUnusable("found no leader to kill in the middle of the experiment")
-    peer = stage.peers[killed]
-    async with Client([one.listen for name, one in stage.peers.items() if name != killed], timeout=1.0) as watcher:
-        await watcher.status()  # so that no connection has to be made while the clock runs
-        began = time.monotonic()
+    peer = processes.peers[killed]
+    async with Client(
+        [survivor.listen for name, survivor in processes.peers.items() if name != killed], timeout=1.0
+    ) as watcher:
+        await watcher.status()  # Connect now, so that the measurement does not include connection setup.
+        killed_at = time.monotonic()
         await peer.kill()
         while (leader := (await watcher.status()).leader) in ("", killed):
-            if time.monotonic() - began > _PATIENCE:
+            if time.monotonic() - killed_at > _PATIENCE:
                 raise MachineUnusable(f"no peer named a new leader within {_PATIENCE:.0f} s of the kill")
             await asyncio.sleep(_POLL)
-        without = time.monotonic() - began
-    off: float | None = None
-    while off is None and time.monotonic() - began < _PATIENCE:
+        leaderless_seconds = time.monotonic() - killed_at
+    fault_off_seconds: float | None = None
+    while fault_off_seconds is None and time.monotonic() - killed_at < _PATIENCE:
         if await asyncio.to_thread(_has_fault, peer.data_dir):
             await asyncio.sleep(_POLL)
         else:
-            off = time.monotonic() - began
+            fault_off_seconds = time.monotonic() - killed_at
     await asyncio.sleep(_RESTART_AFTER)
-    restarting = time.monotonic()
+    restarted_at = time.monotonic()
     await peer.start()
     await peer.wait_ready()
-    return Failover(killed, leader, without, off, time.monotonic() - restarting)
+    return Failover(killed, leader, leaderless_seconds, fault_off_seconds, time.monotonic() - restarted_at)
 
 
 def _has_fault(data_dir: Path) -> bool:
-    """Whether the proxy process of a peer says so, asked without the peer. One that has ended has none."""
+    """Return whether a peer's data plane, queried directly, has an active fault. A stopped one has none."""
     try:
         return bool(call_all(data_dir / "proxy", [{"do": "hello"}])[0]["faults"])
     except ProxyUnavailable:

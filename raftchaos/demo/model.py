@@ -1,12 +1,12 @@
-"""A stand-in for a language model, and a small service that asks it.
+"""A stub of a language model's API, and a small chat service that calls it.
 
-`model` answers `POST /v1/chat/completions` as OpenAI does, whole or as a stream of events, always with the same words.
-`chat` answers `GET /chat` with what the model has streamed:
+The role `model` serves OpenAI's `POST /v1/chat/completions` with a fixed text, either in one response or as server-sent
+events. The role `chat` serves `GET /chat` with the text that the model has streamed:
 
     python -m raftchaos.demo.model model --port 9001
     python -m raftchaos.demo.model chat --port 9000 --model http://127.0.0.1:9101/v1
 
-With `--fall-back` it has an answer of its own if the model gives none, or only a part.
+With `--fall-back`, the chat service returns a canned reply if the model's response is missing or incomplete.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from aiohttp import ClientError, ClientTimeout, web
 from raftchaos.http_client import http_session
 
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
-_PAUSE: Final = 0.01  # seconds between two words
-_PATIENCE: Final = 0.5  # seconds for an answer of the model: probes wait for one
+_PAUSE: Final = 0.01
+_PATIENCE: Final = 0.5  # This is shorter than the one second that probes wait.
 _DATA = b"data: "
 _DONE = b"[DONE]"
 
@@ -38,26 +38,28 @@ async def _complete(request: web.Request) -> web.StreamResponse:
         message = {"role": "assistant", "content": "".join(WORDS)}
         return web.json_response(text=_completion("chat.completion", message=message, finish_reason="stop"))
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
-    with contextlib.suppress(ConnectionError):  # the client has given up
+    with contextlib.suppress(ConnectionError):  # The client may disconnect in mid-stream.
         await response.prepare(request)
         for word in (*WORDS, ""):
-            said = _completion("chat.completion.chunk", delta={"content": word}, finish_reason=None if word else "stop")
-            await response.write(_DATA + said.encode() + b"\n\n")
+            chunk = _completion(
+                "chat.completion.chunk", delta={"content": word}, finish_reason=None if word else "stop"
+            )
+            await response.write(_DATA + chunk.encode() + b"\n\n")
             await asyncio.sleep(_PAUSE)
         await response.write(_DATA + _DONE + b"\n\n")
     return response
 
 
-async def _ask(model: str) -> str | None:
-    """The whole answer of the model; None if it gave none."""
+async def _ask(model_url: str) -> str | None:
+    """Return the text that the model streams, or None if the request fails or the stream is incomplete."""
     words: list[str] = []
-    question = {"model": "demo", "stream": True, "messages": [{"role": "user", "content": "What now?"}]}
+    request_body = {"model": "demo", "stream": True, "messages": [{"role": "user", "content": "What now?"}]}
     with contextlib.suppress(ClientError, TimeoutError, ValueError, LookupError):
         async with (
             http_session(timeout=ClientTimeout(total=_PATIENCE)) as session,
-            session.post(f"{model}/chat/completions", json=question, raise_for_status=True) as answer,
+            session.post(f"{model_url}/chat/completions", json=request_body, raise_for_status=True) as response,
         ):
-            async for line in answer.content:
+            async for line in response.content:
                 if line.startswith(_DATA + _DONE):
                     return "".join(words)
                 if line.startswith(_DATA):
@@ -66,23 +68,25 @@ async def _ask(model: str) -> str | None:
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Serves one role on loopback until it is told to end."""
+    """Serve the role that the command line selects, on loopback, until the process is stopped."""
     parser = argparse.ArgumentParser(prog="raftchaos.demo.model", description=__doc__.splitlines()[0])
     parser.add_argument("role", choices=["model", "chat"])
     parser.add_argument("--port", type=int, required=True)
     parser.add_argument("--model", default="http://127.0.0.1:9001/v1", help="base URL of the model (chat)")
     parser.add_argument("--fall-back", action="store_true", help="answer without the model, too (chat)")
-    words = parser.parse_args(argv)
+    arguments = parser.parse_args(argv)
 
     async def chat(_: web.Request) -> web.Response:
-        answer = await _ask(words.model)
-        if answer is None and not words.fall_back:
+        answer = await _ask(arguments.model)
+        if answer is None and not arguments.fall_back:
             return web.json_response({"error": "the model gave no whole answer"}, status=502)
         return web.json_response({"answer": answer or "Please ask again in a minute."})
 
     app = web.Application()
-    app.add_routes([web.get("/chat", chat) if words.role == "chat" else web.post("/v1/chat/completions", _complete)])
-    web.run_app(app, host="127.0.0.1", port=words.port, print=None, access_log=None, loop=asyncio.new_event_loop())
+    app.add_routes(
+        [web.get("/chat", chat) if arguments.role == "chat" else web.post("/v1/chat/completions", _complete)]
+    )
+    web.run_app(app, host="127.0.0.1", port=arguments.port, print=None, access_log=None, loop=asyncio.new_event_loop())
 
 
 if __name__ == "__main__":

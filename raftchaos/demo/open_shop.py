@@ -1,6 +1,6 @@
-"""The shop by itself, for a first search for weak spots: its services, and a peer with a proxy before each of them.
+"""A shop for trying out exploration: its services, and one peer with a proxy in front of each.
 
-Its weak spot needs two faults: `catalogue` is the fallback of `prices`, and has none itself.
+The shop has a weak spot that takes two faults: `catalogue` is the fallback for `prices`, and has no fallback itself.
 """
 
 from __future__ import annotations
@@ -26,10 +26,15 @@ _HOST: Final = "127.0.0.1"
 
 @asynccontextmanager
 async def open_shop(port: int, listen: str, *, fixed: bool = False) -> AsyncIterator[PeerProcess]:
-    """Customers check out at this port of loopback, and the API of the peer is at `listen`, until the block ends; then
-    nothing is left of either. A shop that is `fixed` has no weak spot.
+    """Run the shop and its peer for the duration of the block, and remove all their files afterward.
 
-    Raises MachineUnusable if the peer or a proxy does not start.
+    Args:
+        port: The loopback port at which customers check out.
+        listen: The address of the peer's API.
+        fixed: Whether to run the version of the shop that has no weak spot.
+
+    Raises:
+        HostEnvironmentError: The peer or a proxy does not start.
     """
     async with AsyncExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftchaos-shop-")))
@@ -57,14 +62,18 @@ async def open_shop(port: int, listen: str, *, fixed: bool = False) -> AsyncIter
 
 
 async def stay(peer: PeerProcess) -> None:
-    """Waits until it is cancelled. Raises MachineUnusable if the peer ends before that."""
-    while peer.running:  # noqa: ASYNC110 - a child tells nothing but whether it runs
+    """Wait until canceled.
+
+    Raises:
+        HostEnvironmentError: The peer exits first.
+    """
+    while peer.running:  # noqa: ASYNC110 - a child process offers no event to wait for
         await asyncio.sleep(1)
     raise peer.failed("has ended")
 
 
 async def _serve(stack: AsyncExitStack, app: web.Application) -> str:
-    """Serves it on a free port until the stack is closed, and returns the address."""
+    """Serve `app` on a free port until `stack` is closed, and return its address."""
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1)
     port = free_port()
     await runner.setup()

@@ -1,13 +1,13 @@
-"""A small real shop, to have something to break.
+"""A small working shop that serves as a target for faults.
 
-`front` answers `/checkout`: it asks `payments` over HTTP, with a time-out and one retry, on the next of the addresses
-that it was given. `payments` looks prices up in a SQLite database. Each is a process of its own:
+The role `front` serves `/checkout`. It calls `payments` over HTTP with a timeout, and retries once on the next address.
+The role `payments` looks up prices in a SQLite database. Each role runs in its own process:
 
     python -m raftchaos.demo.shop payments --port 9001 --database shop.sqlite
     python -m raftchaos.demo.shop front --port 9000 --payments 127.0.0.1:9101,127.0.0.1:9102
 
-With `--charge-later` it takes an order also if payments does not work. With `--https FILE` payments speaks HTTPS, as
-providers outside do, under the name of this machine, and writes its certificate to the file.
+With `--charge-later`, the front accepts orders even if payments fails. With `--https FILE`, payments serves HTTPS under
+this machine's host name, like an external provider, and writes its certificate to the file.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import self_signed
 
 ITEMS = 500
-ATTEMPTS = 2  # the first and one retry
+ATTEMPTS = 2  # The first attempt and one retry.
 STOCK_ATTEMPTS = 3
 PAYMENTS_TIMEOUT = 1.0
-BAGGAGE = "baggage"  # passed on, as OpenTelemetry does: a search for weak spots needs it
+BAGGAGE = "baggage"  # The front propagates this header as OpenTelemetry does. Exploration depends on it.
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
 
 def create_database(path: Path) -> None:
-    """Makes a database of prices, if there is none yet."""
+    """Create and fill the price database, unless it already exists."""
     with sqlite3.connect(path) as database:
         database.execute("CREATE TABLE IF NOT EXISTS prices (item INTEGER PRIMARY KEY, cents INTEGER NOT NULL)")
         database.executemany(
@@ -48,8 +48,10 @@ def create_database(path: Path) -> None:
 
 
 def payments_app(database_path: Path) -> web.Application:
-    """`GET /charge?item=N` answers with the price of the item, 404 if there is no such item. So do `/price` and
-    `/stock`: it can stand in for any dependency of the front."""
+    """Return the payments service, whose `GET /charge?item=N` returns the item's price, or 404 if it is unknown.
+
+    `/price` and `/stock` behave the same way, so the service can stand in for any dependency of the front.
+    """
     app = web.Application()
 
     async def lifetime(app: web.Application):  # type: ignore[no-untyped-def]  # aiohttp wants an async generator
@@ -63,7 +65,8 @@ def payments_app(database_path: Path) -> web.Application:
         except ValueError:
             raise web.HTTPBadRequest(text="item must be a number") from None
         query = "SELECT cents FROM prices WHERE item = ?"
-        row = request.app[DATABASE].execute(query, (item,)).fetchone()  # one indexed row: microseconds
+        # An indexed lookup blocks for microseconds.
+        row = request.app[DATABASE].execute(query, (item,)).fetchone()
         if row is None:
             raise web.HTTPNotFound(text=f"there is no item {item}")
         return web.json_response({"item": item, "cents": row[0]})
@@ -84,17 +87,23 @@ def front_app(
     stock: str = "",
     keep_alive: bool = False,
 ) -> web.Application:
-    """`GET /checkout?item=N`: 200 with the price, 502 if payments fails twice, 504 if it takes too long twice; with
-    `charge_later` 200 in both cases.
+    """Return the front service, whose `GET /checkout?item=N` charges for an item and returns its price.
 
-    Before that it asks the addresses of `prices` until one answers, and fails if none does, unless it may
-    `price_later`; and it asks `stock` up to three times, whose answer it can do without.
+    It responds with 502 if payments fails on both attempts, or with 504 if the last attempt times out.
+
+    Args:
+        payments: The addresses of payments, which are used in round-robin order.
+        charge_later: Whether to respond with 200 even if payments fails or times out.
+        prices: The addresses of price services, which are tried in order before charging.
+        price_later: Whether to continue if no price service responds.
+        stock: The address of a stock service. It is tried up to three times, and its failure is tolerated.
+        keep_alive: Whether to reuse connections to the dependencies.
     """
     app = web.Application()
-    turns = itertools.cycle(payments)
+    payment_addresses = itertools.cycle(payments)
 
     async def lifetime(app: web.Application):  # type: ignore[no-untyped-def]  # aiohttp wants an async generator
-        # by default a connection for each request, as simple shops do; so a fault of connections meets every request
+        # By default each request opens a new connection, as in simple shops, so connection faults affect every request.
         connector = TCPConnector(force_close=not keep_alive, limit=0)
         async with http_session(timeout=ClientTimeout(total=PAYMENTS_TIMEOUT), connector=connector) as session:
             app[SESSION] = session
@@ -107,8 +116,8 @@ def front_app(
                 return web.json_response({"error": "found no price"}, status=status)
         if stock:
             await _ask(request, [stock] * STOCK_ATTEMPTS, "stock")
-        # each is taken when its attempt starts, so that load stays even whatever the others do
-        status, paid = await _ask(request, itertools.islice(turns, ATTEMPTS), "charge")
+        # Each attempt takes its address when it starts, so the load stays even under concurrent requests.
+        status, paid = await _ask(request, itertools.islice(payment_addresses, ATTEMPTS), "charge")
         if status == 200:
             return web.json_response({"paid": paid})
         if charge_later and status != 404:
@@ -121,18 +130,20 @@ def front_app(
 
 
 async def _ask(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
-    """Asks one after another about the item of a request. Returns 200 and the first good answer, or the status that
-    the last failure is for a customer."""
+    """Query each address in turn about the request's item, until one succeeds.
+
+    Return 200 and that response's body, or else the status that the customer should get for the last failure, and None.
+    """
     item = request.query.get("item", "0")
-    passed_on = [(BAGGAGE, value) for value in request.headers.getall(BAGGAGE, ())]
+    propagated_headers = [(BAGGAGE, value) for value in request.headers.getall(BAGGAGE, ())]
     status = 502
     for address in addresses:
         try:
             url = f"{address if HTTPS in address else INSECURE + address}/{path}"
-            async with request.app[SESSION].get(url, params={"item": item}, headers=passed_on) as answer:
-                if answer.status == 200:
-                    return 200, await answer.json()
-                status = 404 if answer.status == 404 else 502
+            async with request.app[SESSION].get(url, params={"item": item}, headers=propagated_headers) as response:
+                if response.status == 200:
+                    return 200, await response.json()
+                status = 404 if response.status == 404 else 502
         except TimeoutError:
             status = 504
         except ClientError:
@@ -145,7 +156,7 @@ async def _healthy(request: web.Request) -> web.Response:
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Serves one role on loopback until it is told to end."""
+    """Serve the role that the command line selects, on loopback, until the process is stopped."""
     parser = argparse.ArgumentParser(prog="raftchaos.demo.shop", description=__doc__.splitlines()[0])
     parser.add_argument("role", choices=["front", "payments"])
     parser.add_argument("--port", type=int, required=True)
@@ -153,28 +164,28 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument("--charge-later", action="store_true", help="take orders without payments (front)")
     parser.add_argument("--database", type=Path, help="SQLite file (payments)")
     parser.add_argument("--https", type=Path, metavar="FILE", help="speak HTTPS; its new certificate (payments)")
-    words = parser.parse_args(argv)
+    arguments = parser.parse_args(argv)
     hosts = {"127.0.0.1"}
     context = None
-    if words.role == "payments":
-        if words.database is None:
+    if arguments.role == "payments":
+        if arguments.database is None:
             parser.error("payments needs --database")
-        create_database(words.database)
-        app = payments_app(words.database)
-        if words.https is not None:
+        create_database(arguments.database)
+        app = payments_app(arguments.database)
+        if arguments.https is not None:
             name = socket.gethostname()
-            write_atomically(words.https, b"".join(self_signed([name])))
+            write_atomically(arguments.https, b"".join(self_signed([name])))
             context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-            context.load_cert_chain(words.https)
+            context.load_cert_chain(arguments.https)
             hosts.add(socket.gethostbyname(name))
     else:
-        if not words.payments:
+        if not arguments.payments:
             parser.error("front needs --payments")
-        app = front_app(words.payments.split(","), charge_later=words.charge_later)
+        app = front_app(arguments.payments.split(","), charge_later=arguments.charge_later)
     web.run_app(
         app,
         host=[*hosts],
-        port=words.port,
+        port=arguments.port,
         ssl_context=context,
         print=None,
         access_log=None,

@@ -1,4 +1,4 @@
-"""The processes of the demonstration: three peers, a shop in two processes, and its customers."""
+"""Management of the demo's processes: three peers, the shop's front and payments services, and its customers."""
 
 from __future__ import annotations
 
@@ -18,43 +18,46 @@ REGISTERED_TIMEOUT = 20.0
 
 
 class Stage:
-    """Everything that runs. `end` leaves nothing of it, whatever happened before."""
+    """All processes of the demo. `stop_all` stops them, whatever state they are in."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.family = launch.new_mark()
         self.peers: dict[str, PeerProcess] = {}
         self.proxies: dict[str, str] = {}
-        """Address that the proxy of each peer listens on."""
+        """The address of each peer's proxy, by peer name."""
         self.shop = ""
-        """URL at which customers check out."""
+        """The URL at which customers check out."""
         self._front: Child | None = None
         self._children: list[Child] = []
 
-    def _child(self, name: str, *words: str) -> Child:
-        child = Child(name, words, self.directory / f"{name}.log", family=self.family)
+    def _child(self, name: str, *arguments: str) -> Child:
+        child = Child(name, arguments, self.directory / f"{name}.log", family=self.family)
         self._children.append(child)
         return child
 
     async def start_cluster(self) -> Client:
-        """Starts the peers and waits until every one of them is ready; returns a client of all three."""
-        first: PeerProcess | None = None
+        """Start the peers, wait until all are ready, and return a client for the cluster."""
+        seed_peer: PeerProcess | None = None
         for name in PEERS:
-            peer = PeerProcess(name, self.directory, join=first.listen if first else None, family=self.family)
+            peer = PeerProcess(name, self.directory, join=seed_peer.listen if seed_peer else None, family=self.family)
             self.peers[name] = peer
             self._children.append(peer)
             await peer.start()
-            if first is None:
-                first = peer
-                await peer.wait_ready()  # the others ask it to be taken in
+            if seed_peer is None:
+                seed_peer = peer
+                await peer.wait_ready()  # The other peers join through this one.
         async with asyncio.TaskGroup() as group:
             for peer in self.peers.values():
                 group.create_task(peer.wait_ready())
         return Client([peer.listen for peer in self.peers.values()])
 
     async def start_shop(self, client: Client, rate: float = 60.0) -> None:
-        """Starts payments, a proxy before it on each peer, the front that uses the proxies, and customers who check out
-        at this rate."""
+        """Start payments, a proxy for it on each peer, the front, and the customers.
+
+        Args:
+            rate: The customers' checkouts per second.
+        """
         payments = f"127.0.0.1:{free_port()}"
         self.shop = f"http://127.0.0.1:{free_port()}/checkout"
         database = str(self.directory / "shop.sqlite")
@@ -69,31 +72,37 @@ class Stage:
         customers = self._child("customers", "-m", "raftchaos.demo.customers", self.shop, "--rate", str(rate))
         await customers.start()
 
-    async def open_shop(self, *words: str) -> None:
-        """Starts its front, in place of an earlier release of it."""
+    async def open_shop(self, *arguments: str) -> None:
+        """Start the shop's front with additional command-line arguments, replacing any running front."""
         if self._front is not None:
             await self._front.stop()
         front = self.shop.split("/")[2]
         proxies = ",".join(self.proxies.values())
-        self._front = self._child("front", *SHOP, "front", "--port", _port(front), "--payments", proxies, *words)
+        self._front = self._child("front", *SHOP, "front", "--port", _port(front), "--payments", proxies, *arguments)
         await self._front.start()
         await self._front.wait_answers(front, "/healthz")
 
     async def end(self) -> list[str]:
-        """Ends every process, those first that use others. Returns what was left over and had to be ended."""
-        left: list[str] = []
+        """Stop all processes in reverse order of starting. Return descriptions of any that were left behind."""
+        leftovers: list[str] = []
         for child in reversed(self._children):
-            left += [f"{child.name}: process {pid}" for pid in await child.stop()]
-        left.extend(f"process {pid}" for pid in await launch.end_marked(self.family))
-        return left
+            leftovers += [f"{child.name}: process {pid}" for pid in await child.stop()]
+        leftovers.extend(f"process {pid}" for pid in await launch.end_marked(self.family))
+        return leftovers
 
 
 async def registered(client: Client, names: Sequence[str], proxy: str) -> None:
-    """Waits until the cluster knows each of these nodes as active, with this proxy. Raises MachineUnusable."""
+    """Wait until the cluster lists each of the named nodes as active and as having `proxy`.
+
+    Raises:
+        HostEnvironmentError: The nodes are not registered in time.
+    """
     try:
         async with asyncio.timeout(REGISTERED_TIMEOUT):
             while True:
-                ready = {one.name for one in await client.nodes() if one.status == "active" and proxy in one.proxies}
+                ready = {
+                    node.name for node in await client.nodes() if node.status == "active" and proxy in node.proxies
+                }
                 if ready.issuperset(names):
                     return
                 await asyncio.sleep(0.1)

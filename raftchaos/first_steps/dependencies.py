@@ -1,4 +1,4 @@
-"""What a service depends on, as far as the open connections of this machine tell."""
+"""Discovery of a service's likely dependencies from the open TCP sockets of this machine."""
 
 from __future__ import annotations
 
@@ -33,11 +33,17 @@ KNOWN: Final = {
     26379: "Redis Sentinel",
     27017: "MongoDB",
 }
-"""Services by the port that they usually have."""
+"""Well-known services by their default port."""
 MOST: Final = 9
-"""This many are offered; nobody reads more."""
+"""The most dependencies to suggest. Users do not read a longer list."""
 _EPHEMERAL: Final = 32_768
-"""From here on the kernel chooses the ports of clients."""
+"""The start of the range from which the kernel assigns client ports."""
+
+# The ranks of suggested dependencies, most likely first.
+_RANK_USED_BY_SERVICE: Final = 0
+_RANK_WELL_KNOWN_IN_USE: Final = 1
+_RANK_WELL_KNOWN_LISTENING: Final = 2
+_RANK_UNKNOWN_CLIENT: Final = 3
 
 Place = tuple[str, int]
 
@@ -47,128 +53,160 @@ class Socket(NamedTuple):
 
     local: Place
     remote: Place | None
-    """None: it listens."""
+    """The remote address, or None for a listening socket."""
     pid: int | None
-    """One of its processes; None if this user may not see it, or it has ended."""
+    """A process that holds the socket, or None if that process has ended or is hidden from this user."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """Something that a service may depend on."""
+    """A server that the service may depend on."""
 
     address: str
-    """HOST:PORT."""
+    """The server's HOST:PORT."""
     service: str = ""
-    """What it is, such as Redis, by its port or its program; empty: nothing known."""
+    """The kind of server, such as "Redis", as guessed from its port or program. It is empty if unknown."""
     used_by: str = ""
-    """Name of a process that is connected to it; empty: nobody, or nobody that this user may see."""
+    """The name of a process that is connected to the server, or empty if none is visible to this user."""
     own: bool = False
-    """Whether it is the service itself that is connected to it."""
+    """Whether the service itself is connected to the server."""
 
 
 def sockets() -> list[Socket]:
-    """The TCP sockets in the network namespace of this process; none where the kernel shows none."""
-    found: dict[Socket, None] = {}
+    """Return the TCP sockets in this process's network namespace, as far as the kernel reveals them."""
+    unique_sockets: dict[Socket, None] = {}
     with contextlib.suppress(OSError, psutil.Error):
-        for one in psutil.net_connections("tcp"):
-            if one.laddr and (one.raddr or one.status == psutil.CONN_LISTEN):
-                remote = _place(one.raddr) if one.raddr else None
-                found[Socket(_place(one.laddr), remote, one.pid)] = None
-    return list(found)
+        for connection in psutil.net_connections("tcp"):
+            if connection.laddr and (connection.raddr or connection.status == psutil.CONN_LISTEN):
+                remote = _place(connection.raddr) if connection.raddr else None
+                unique_sockets[Socket(_place(connection.laddr), remote, connection.pid)] = None
+    return list(unique_sockets)
 
 
 def _place(address: tuple[str, int]) -> Place:
-    """IPv4 addresses of an IPv6 socket are written as what they are."""
+    """Convert an IPv4-mapped IPv6 address to plain IPv4."""
     return re.sub(r"^::ffff:(?=\d+\.)", "", address[0], flags=re.IGNORECASE), address[1]
 
 
 def service_of(program: str) -> str:
-    """What a program serves: Redis for redis-server, MySQL for mysqld; empty: unknown, as for python."""
-    word = program.lower()
-    same = (one for one in KNOWN.values() if word.startswith(one.lower()) or one.lower().startswith(word))
-    return next(same, "") if len(word) > 3 else ""
+    """Return the service that a program provides, such as "Redis" for redis-server, or "" if unknown."""
+    program_name = program.lower()
+    matches = (
+        service
+        for service in KNOWN.values()
+        if program_name.startswith(service.lower()) or service.lower().startswith(program_name)
+    )
+    return next(matches, "") if len(program_name) > 3 else ""
 
 
 def service_at(host: str, port: int) -> str:
-    """What usually has this port, else what the program that listens there on this machine serves; empty: unknown."""
+    """Guess the service at an address from its port, or else from the local program that listens there.
+
+    The result is empty if the service is unknown.
+    """
     if port in KNOWN or not _is_here(host):
         return KNOWN.get(port, "")
-    listening = [one for one in sockets() if one.remote is None and one.local[1] == port]
+    listening = [tcp_socket for tcp_socket in sockets() if tcp_socket.remote is None and tcp_socket.local[1] == port]
     return next(filter(None, map(service_of, processes(listening, 0).names.values())), "")
 
 
 def dependencies(
-    found: Iterable[Socket], service: int, processes: Set[int], names: Mapping[int, str], ours: Set[int]
+    tcp_sockets: Iterable[Socket],
+    service_port: int,
+    service_pids: Set[int],
+    process_names: Mapping[int, str],
+    raftchaos_pids: Set[int],
 ) -> list[Dependency]:
-    """What a service may depend on, the likeliest first.
+    """Return the likely dependencies of a service, most likely first.
 
-    `service` is its port on this machine, or 0, `processes` are its processes. `names` has the names of processes, and
-    `ours` are those of raftchaos: a client of a proxy depends on what is behind it.
+    The servers to which the service is connected come first. Next are well-known servers, such as databases, that other
+    processes use or that listen on this machine, since the service's connection pool may be empty at the moment. Last
+    are the servers of clients that are hidden from this user.
 
-    First comes what the service itself is connected to, then databases and the like that others use or that listen here
-    (a pool may be empty just now), then connections of processes that this user may not see.
+    Args:
+        service_port: The service's port on this machine, or 0 if it runs elsewhere.
+        service_pids: The processes of the service.
+        process_names: The name of each process, by PID.
+        raftchaos_pids: The processes of raftchaos. Their proxies are not suggested, because a client of a proxy really
+            depends on the upstream.
     """
-    found = list(found)
-    listening = {one.local[1]: one for one in found if one.remote is None}
+    tcp_sockets = list(tcp_sockets)
+    listeners = {tcp_socket.local[1]: tcp_socket for tcp_socket in tcp_sockets if tcp_socket.remote is None}
     ranked: dict[Place, tuple[int, Dependency]] = {}
 
-    def known(where: Place) -> str:
-        here = listening.get(where[1]) if _is_here(where[0]) else None
-        return KNOWN.get(where[1]) or service_of(names.get(here.pid or 0, "") if here is not None else "")
+    def identify(server: Place) -> str:
+        listener = _local_listener(server, listeners)
+        program = process_names.get(listener.pid or 0, "") if listener is not None else ""
+        return KNOWN.get(server[1]) or service_of(program)
 
-    def offer(where: Place, rank: int, user: int | None = None) -> None:
-        place = ("", where[1]) if _is_here(where[0]) else where
-        if place not in ranked or rank < ranked[place][0]:
-            address = format_address("127.0.0.1" if is_wildcard(where[0]) else where[0], where[1])
-            name = names.get(user, "") if user is not None else ""
-            ranked[place] = rank, Dependency(address, known(where), name, rank == 0)
+    def suggest(server: Place, rank: int, client_pid: int | None = None) -> None:
+        host, port = server
+        key = ("", port) if _is_here(host) else server
+        if key not in ranked or rank < ranked[key][0]:
+            address = format_address("127.0.0.1" if is_wildcard(host) else host, port)
+            client_name = process_names.get(client_pid, "") if client_pid is not None else ""
+            ranked[key] = rank, Dependency(address, identify(server), client_name, rank == _RANK_USED_BY_SERVICE)
 
-    for one in found:
-        server = one.remote or one.local
-        here = listening.get(server[1]) if _is_here(server[0]) else None
-        if (here is not None and here.pid in ours) or (_is_here(server[0]) and server[1] == service):
-            continue  # a proxy, or the service itself
-        if one.remote is None:
-            if known(server):
-                offer(server, 2)
-        elif one.local[1] in listening or server[0].lower().startswith("fe80:"):
-            continue  # somebody's client, or an address that is none without its interface
-        elif one.pid in processes:
-            offer(server, 0, one.pid)
-        elif known(server):
-            offer(server, 1, one.pid)
-        elif one.pid is None and server[1] < _EPHEMERAL and (here is not None or not _is_here(server[0])):
-            offer(server, 3)
-    order = sorted(ranked.values(), key=lambda each: (each[0], not each[1].service, each[1].address))
-    return [dependency for _, dependency in order][:MOST]
+    for tcp_socket in tcp_sockets:
+        server = tcp_socket.remote or tcp_socket.local
+        host, port = server
+        listener = _local_listener(server, listeners)
+        if (listener is not None and listener.pid in raftchaos_pids) or (_is_here(host) and port == service_port):
+            continue  # The server is a raftchaos proxy or the service itself.
+        if tcp_socket.remote is None:
+            if identify(server):
+                suggest(server, _RANK_WELL_KNOWN_LISTENING)
+        elif tcp_socket.local[1] in listeners or host.lower().startswith("fe80:"):
+            continue  # The connection is inbound, or its link-local address is unusable without an interface.
+        elif tcp_socket.pid in service_pids:
+            suggest(server, _RANK_USED_BY_SERVICE, tcp_socket.pid)
+        elif identify(server):
+            suggest(server, _RANK_WELL_KNOWN_IN_USE, tcp_socket.pid)
+        elif tcp_socket.pid is None and port < _EPHEMERAL and (listener is not None or not _is_here(host)):
+            suggest(server, _RANK_UNKNOWN_CLIENT)
+    ordered = sorted(ranked.values(), key=lambda entry: (entry[0], not entry[1].service, entry[1].address))
+    return [dependency for _, dependency in ordered][:MOST]
 
 
-@functools.lru_cache(1024)  # thousands of connections may have ended just now
+def _local_listener(server: Place, listeners: Mapping[int, Socket]) -> Socket | None:
+    host, port = server
+    return listeners.get(port) if _is_here(host) else None
+
+
+@functools.lru_cache(1024)  # There may be thousands of recently closed connections to the same hosts.
 def _is_here(host: str) -> bool:
     return is_loopback(host) or is_wildcard(host)
 
 
 class Processes(NamedTuple):
-    """The processes behind some sockets."""
+    """The processes that hold a set of sockets."""
 
     names: dict[int, str]
+    """The name of each process, by PID."""
     ours: set[int]
-    """Those of raftchaos."""
     service: set[int]
-    """Those of the service."""
 
 
-def processes(found: Iterable[Socket], service: int) -> Processes:
-    """The processes of these sockets, as far as this user may see them; `service` is the service's port, or 0."""
-    told = Processes({}, set(), set())
-    found = list(found)
-    for pid in {one.pid for one in found if one.pid is not None}:
+def processes(tcp_sockets: Iterable[Socket], service_port: int) -> Processes:
+    """Return the processes that hold the sockets, as far as they are visible to this user.
+
+    Args:
+        service_port: The service's port on this machine, or 0 if it runs elsewhere.
+    """
+    owners = Processes({}, set(), set())
+    tcp_sockets = list(tcp_sockets)
+    for pid in {tcp_socket.pid for tcp_socket in tcp_sockets if tcp_socket.pid is not None}:
         with contextlib.suppress(psutil.Error):
             process = psutil.Process(pid)
-            told.names[pid] = process.name()
-            if any(Path(word).name.partition(".")[0] == "raftchaos" for word in process.cmdline()[:6]):
-                told.ours.add(pid)
-    for pid in {one.pid for one in found if one.remote is None and one.local[1] == service and one.pid is not None}:
-        with contextlib.suppress(psutil.Error):  # the first process has the port, its workers have the connections
-            told.service.update({pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))})
-    return told
+            owners.names[pid] = process.name()
+            if any(Path(argument).name.partition(".")[0] == "raftchaos" for argument in process.cmdline()[:6]):
+                owners.ours.add(pid)
+    for pid in {
+        tcp_socket.pid
+        for tcp_socket in tcp_sockets
+        if tcp_socket.remote is None and tcp_socket.local[1] == service_port and tcp_socket.pid is not None
+    }:
+        # A parent may hold the port while its workers hold the connections.
+        with contextlib.suppress(psutil.Error):
+            owners.service.update({pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))})
+    return owners

@@ -1,4 +1,7 @@
-"""What `raftchaos init` writes: proxies, and a first experiment for each dependency and kind of fault."""
+"""Generation of the proxies and first experiments that `raftchaos init` writes.
+
+Each dependency gets one proxy, and one experiment for each of four failure modes: slow, hanging, down and flapping.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ from raftchaos.model.values import Status
 Json = dict[str, Any]
 
 _PORTS: Final = range(10_000, 20_000)
-"""Of the proxies: below those that the kernel gives to clients."""
+"""The ports for proxies, which lie below the kernel's ephemeral range."""
 _SPARE: Final = 12
-"""Ports for the servers of a cluster: twice as many as the smallest Redis Cluster has."""
+"""The number of ports reserved for a cluster's servers: twice the size of the smallest Redis Cluster."""
 
 
 class Proxy(NamedTuple):
@@ -33,28 +36,28 @@ class Proxy(NamedTuple):
     listen: str
     upstream: str
     cluster: str = ""
-    """Ports for the servers that the dependency announces; empty: it announces none."""
+    """The port range for the servers that the dependency announces, or empty if it is not a cluster."""
 
     def written(self) -> Json:
-        """As settings have it."""
+        """Return the proxy as an entry of the peer's configuration file."""
         return {key: value for key, value in self._asdict().items() if value}
 
 
 class Healthy(NamedTuple):
-    """When an answer is good."""
+    """The conditions that a healthy response of the service meets."""
 
     status: int | str
-    """Such as 200 or 2xx."""
+    """The expected HTTP status, such as 200, or a class such as "2xx"."""
     below_ms: int
-    """Milliseconds in which the whole answer arrives."""
+    """The time within which the complete response must arrive."""
 
 
 class _Kind(NamedTuple):
-    """A first experiment."""
+    """The template of an experiment that is generated for every dependency."""
 
     name: str
     question: str
-    """With {} for the name of the dependency."""
+    """The experiment's description, with `{}` as a placeholder for the dependency's name."""
     fault: str
     seconds: int
     parameters: Json
@@ -63,7 +66,7 @@ class _Kind(NamedTuple):
 _KINDS: Final = (
     _Kind("slow", "Is the service fast enough while {} answers 200 ms late?", "latency", 30, {"latencyMs": 200}),
     _Kind("hangs", "Does the service work while {} accepts requests and does not answer?", "blackhole", 30, {}),
-    # reset_peer ends the connections that are open, too: a pool would not notice `connection_refused`
+    # Unlike connection_refused, reset_peer also closes open connections, so a connection pool notices it.
     _Kind("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
     _Kind(
         "flapping",
@@ -77,7 +80,11 @@ _LONGEST: Final = limits.NAME - len("-flapping") - len("-100")
 
 
 def read_status(text: str) -> int | str:
-    """A status such as 200, or a class of them such as 2xx. Raises UsageError."""
+    """Parse an HTTP status such as 200, or a class such as 2xx.
+
+    Raises:
+        UsageError: The text is neither.
+    """
     try:
         status: int | str = convert(int(text) if text.isdecimal() else text.lower(), Status)
     except ValidationError:
@@ -88,97 +95,122 @@ def read_status(text: str) -> int | str:
 
 
 def read_dependency(text: str) -> tuple[str, str]:
-    """The name and the address in `[NAME=]HOST:PORT` or `[NAME=]https://HOST`; a name is found if none is given. Raises
-    UsageError."""
+    """Parse `[NAME=]HOST:PORT` or `[NAME=]https://HOST` into a name and an address. A missing name is derived.
+
+    Raises:
+        UsageError: The name or the address is invalid.
+    """
     name, _, address = text.strip().rpartition("=")
     refuse_unix(address, "a proxy relays TCP: let the service connect to a port, such as 127.0.0.1:5432 for PostgreSQL")
     host, port, https = parse_service(address, what="a dependency")
-    name = name or _named(".".join(host.split(".")[-2:]) if https else host, port)  # stripe for api.stripe.com
+    # api.stripe.com becomes "stripe".
+    name = name or _named(".".join(host.split(".")[-2:]) if https else host, port)
     if not is_name(name) or len(name) > _LONGEST:
         rule = f"at most {_LONGEST} lower-case letters, digits and inner hyphens"
         raise UsageError(f"found the name {name[:80]!r} for a dependency, expected {rule}")
-    return name, HTTPS * https + format_address(host, port)
+    scheme = HTTPS if https else ""
+    return name, scheme + format_address(host, port)
 
 
 def _named(host: str, port: int) -> str:
-    """What is there as far as known, else the first part of the host's name, else the port."""
-    word = service_at(host, port) or ("" if re.fullmatch(r"[0-9.]+|.*:.*|localhost", host) else host.partition(".")[0])
-    return re.sub(r"[^a-z0-9]+", "-", word.lower()).strip("-")[:_LONGEST].strip("-") or f"port-{port}"
+    """Name a dependency after its kind of service, or else the first label of its host name, or else its port."""
+    name = service_at(host, port)
+    if not name and not re.fullmatch(r"[0-9.]+|.*:.*|localhost", host):
+        name = host.partition(".")[0]
+    return re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_LONGEST].strip("-") or f"port-{port}"
 
 
 def proxies(
     dependencies: Iterable[tuple[str, str]],
     host: str,
-    taken: Set[int],
-    before: Iterable[Proxy] = (),
+    busy_ports: Set[int],
+    existing: Iterable[Proxy] = (),
     clusters: Set[str] = frozenset(),
 ) -> list[Proxy]:
-    """A proxy for each dependency (name, address), at this host of the machine and a port that is easy to remember and
-    not `taken`: 16379 for 6379. Those of `before` stay as they are, since the service uses them already. The
-    addresses in `clusters` get ports for their servers, too."""
-    there = {proxy.upstream: proxy for proxy in before}
-    wanted = {upstream: name for name, upstream in dependencies}
-    used = {parse_address(proxy.listen)[1] for proxy in there.values()} | taken
-    used |= {parse_service(upstream)[1] for upstream in (*there, *wanted)}  # one that is down now needs its port again
-    used |= {port for proxy in there.values() if proxy.cluster for port in parse_ports(proxy.cluster)[1]}
-    made: dict[str, Proxy] = {}
-    for upstream, name in wanted.items():
-        proxy = there.get(upstream)
+    """Return a proxy for each dependency, on a free port that is easy to remember, such as 16379 for 6379.
+
+    Args:
+        dependencies: The name and the address of each dependency.
+        host: The local address on which the proxies listen.
+        busy_ports: The ports that are already in use.
+        existing: Proxies from an earlier configuration. They stay unchanged, because the service already uses them.
+        clusters: The addresses of clustered dependencies, which also get ports for their servers.
+    """
+    existing_by_upstream = {proxy.upstream: proxy for proxy in existing}
+    names_by_upstream = {upstream: name for name, upstream in dependencies}
+    reserved_ports = {parse_address(proxy.listen)[1] for proxy in existing_by_upstream.values()} | busy_ports
+    # A dependency that is down now will need its port again.
+    reserved_ports |= {parse_service(upstream)[1] for upstream in (*existing_by_upstream, *names_by_upstream)}
+    reserved_ports |= {
+        port for proxy in existing_by_upstream.values() if proxy.cluster for port in parse_ports(proxy.cluster)[1]
+    }
+    planned: dict[str, Proxy] = {}
+    for upstream, name in names_by_upstream.items():
+        proxy = existing_by_upstream.get(upstream)
         if proxy is None:
-            first = parse_service(upstream)[1]
-            ports = (_PORTS[(first + more) % len(_PORTS)] for more in range(len(_PORTS)))
-            spare = _SPARE * (upstream in clusters)
-            port = next(port for port in ports if used.isdisjoint(range(port, port + spare + 1)))
-            used.update(range(port, port + spare + 1))
-            cluster = f"{format_address(host, port + 1)}-{port + spare}" if spare else ""
-            names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
-            known = {one for other in (*made.values(), *there.values()) for one in _names(other.name, other.cluster)}
-            free = next(name for name in names if known.isdisjoint(_names(name, cluster)))
-            proxy = Proxy(free, format_address(host, port), upstream, cluster)
-        made[proxy.name] = proxy
-    return list(made.values())
+            upstream_port = parse_service(upstream)[1]
+            candidate_ports = (_PORTS[(upstream_port + offset) % len(_PORTS)] for offset in range(len(_PORTS)))
+            cluster_port_count = _SPARE if upstream in clusters else 0
+            port = next(
+                port
+                for port in candidate_ports
+                if reserved_ports.isdisjoint(range(port, port + cluster_port_count + 1))
+            )
+            reserved_ports.update(range(port, port + cluster_port_count + 1))
+            cluster = f"{format_address(host, port + 1)}-{port + cluster_port_count}" if cluster_port_count else ""
+            candidate_names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
+            used_names = {
+                used_name
+                for other in (*planned.values(), *existing_by_upstream.values())
+                for used_name in _names(other.name, other.cluster)
+            }
+            free_name = next(name for name in candidate_names if used_names.isdisjoint(_names(name, cluster)))
+            proxy = Proxy(free_name, format_address(host, port), upstream, cluster)
+        planned[proxy.name] = proxy
+    return list(planned.values())
 
 
 def _names(name: str, cluster: str) -> list[str]:
-    """Those that a proxy takes."""
-    return [name, *(f"{name}-{number}" for number in range(1, len(parse_ports(cluster)[1]) + 1 if cluster else 0))]
+    """Return the names that a proxy occupies: its own, and one for each port of its cluster range."""
+    server_count = len(parse_ports(cluster)[1]) if cluster else 0
+    return [name, *(f"{name}-{number}" for number in range(1, server_count + 1))]
 
 
-def experiments(service: Service, healthy: Healthy, node: str, made: Iterable[Proxy]) -> dict[str, Json]:
-    """The experiments by their names."""
-    probe = _probe(service, healthy)
+def experiments(service: Service, criteria: Healthy, node: str, planned_proxies: Iterable[Proxy]) -> dict[str, Json]:
+    """Return an experiment for each combination of proxy and template, keyed by its name."""
+    probe = _probe(service, criteria)
     return {
-        f"{proxy.name}-{kind.name}": {
+        f"{proxy.name}-{template.name}": {
             "apiVersion": "raftchaos.io/v1",
             "kind": "ChaosOrchestration",
-            "metadata": {"name": f"{proxy.name}-{kind.name}"},
+            "metadata": {"name": f"{proxy.name}-{template.name}"},
             "spec": {
-                "description": kind.question.format(proxy.name),
+                "description": template.question.format(proxy.name),
                 "targetNodes": {"names": [node]},
                 "steadyState": [probe],
                 "steps": [
                     {
-                        "name": f"{proxy.name} {kind.name}",
-                        "scenario": kind.fault,
-                        "durationSeconds": kind.seconds,
-                        "parameters": {"proxy": proxy.name, **kind.parameters},
+                        "name": f"{proxy.name} {template.name}",
+                        "scenario": template.fault,
+                        "durationSeconds": template.seconds,
+                        "parameters": {"proxy": proxy.name, **template.parameters},
                     }
                 ],
             },
         }
-        for proxy in made
-        for kind in _KINDS
+        for proxy in planned_proxies
+        for template in _KINDS
     }
 
 
-def _probe(service: Service, healthy: Healthy) -> Json:
-    expect: Json = {"belowMs": healthy.below_ms}
+def _probe(service: Service, criteria: Healthy) -> Json:
+    expect: Json = {"belowMs": criteria.below_ms}
     if service.url:
-        expect = {"status": healthy.status, **expect}
+        expect = {"status": criteria.status, **expect}
     return {
         "name": "service",
         "type": "http" if service.url else "tcp",
         "parameters": {"url": service.url} if service.url else {"address": str(service)},
         "expect": expect,
-        "timeoutSeconds": math.ceil(healthy.below_ms / 1000) + 1,
+        "timeoutSeconds": math.ceil(criteria.below_ms / 1000) + 1,
     }

@@ -1,4 +1,7 @@
-"""What a peer finds on this machine, before there is one: whether it can run, and which faults it could not inject."""
+"""Preflight checks that show whether a peer can run on this machine, and which faults it could not inject.
+
+The checks need no running peer and change nothing.
+"""
 
 from __future__ import annotations
 
@@ -25,27 +28,31 @@ from raftchaos.subprocesses import sandbox
 State = Literal["ok", "limited", "failed"]
 
 _TIME_ERROR: Final = 5
-"""Of adjtimex(2): the clock is not synchronised."""
+"""The return value of adjtimex(2) for a clock that is not synchronized."""
 _TIMEX: Final = 512
-"""Bytes, more than its structure has on any machine."""
+"""A size that exceeds `struct timex` on every architecture."""
 
 
 class Check(NamedTuple):
-    """What was found of one thing."""
+    """The result of one preflight check."""
 
     name: str
     state: State
-    """`limited`: a peer runs without it, but something does not work. `failed`: it cannot run."""
+    """The severity: with `limited` a peer runs but lacks a feature, and with `failed` it cannot run."""
     found: str
+    """A description of what the check observed."""
     affects: tuple[str, ...] = ()
-    """What does not work."""
+    """The features that do not work."""
     fix: str = ""
-    """How to change that."""
+    """Advice on how to fix the problem."""
 
 
 def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
-    """Checks what a peer with these settings needs, but for its data directory. Changes nothing. `running`: the peer is
-    there, and has its ports."""
+    """Run every check for a peer with these settings, except that of the data directory (see `check_disk`).
+
+    Args:
+        running: Whether the peer is already running. It then holds its ports, so they are not checked.
+    """
     yield _python()
     if not running:
         yield _ports(settings)
@@ -55,7 +62,7 @@ def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
 
 
 def _python() -> Check:
-    found = f"{platform.python_version()} on {platform.system()} {platform.release()}"
+    versions = f"{platform.python_version()} on {platform.system()} {platform.release()}"
     missing = []
     for requirement in metadata.requires("raftchaos") or []:
         name = re.split(r"[^A-Za-z0-9._-]", requirement)[0]
@@ -65,76 +72,80 @@ def _python() -> Check:
         except metadata.PackageNotFoundError:
             missing.append(name)
     if missing:
-        return Check("Python", "failed", f"{found}, without {', '.join(missing)}", ("peers",), "pip install raftchaos")
-    return Check("Python", "ok", found)
+        return Check(
+            "Python", "failed", f"{versions}, without {', '.join(missing)}", ("peers",), "pip install raftchaos"
+        )
+    return Check("Python", "ok", versions)
 
 
 def check_disk(data_dir: Path) -> Check:
-    """Whether a peer can keep its data there, or make the folder. Changes nothing."""
-    place = next(place for place in (data_dir, *data_dir.parents) if os.path.exists(place))
+    """Check that a peer can store its data in `data_dir`, or can create that directory."""
+    existing_path = next(
+        existing_path for existing_path in (data_dir, *data_dir.parents) if os.path.exists(existing_path)
+    )
     fix = "choose another folder with --data-dir, or make room"
     try:
-        if place == data_dir:
-            check_writers(place)
-        problems = room_problems(place)
-        if not os.access(place, os.W_OK | os.X_OK):
-            problems.append(f"this user may not write to {place}")
+        if existing_path == data_dir:
+            check_writers(existing_path)
+        problems = room_problems(existing_path)
+        if not os.access(existing_path, os.W_OK | os.X_OK):
+            problems.append(f"this user may not write to {existing_path}")
     except MachineUnusable as error:
         problems = [error.message]
         fix = str(error.hint)
     except OSError as error:
-        problems = [f"cannot look at {place}: {error.strerror}"]
+        problems = [f"cannot look at {existing_path}: {error.strerror}"]
     if problems:
         return Check("data directory", "failed", "; ".join(problems), ("peers",), fix)
     return Check("data directory", "ok", str(data_dir))
 
 
 def _ports(settings: PeerSettings) -> Check:
-    wanted = [settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)]
-    wanted += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
-    found = [one for one in sockets() if one.remote is None]
-    names = processes(found, 0).names
-    owners = {one.local[1]: names.get(one.pid or 0, "another program") for one in found}
-    ports = {address: parse_address(address, any_port=True)[1] for address in wanted}
-    taken = [f"{owners[port]} has {address}" for address, port in ports.items() if port in owners]
-    if taken:
+    addresses = [settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)]
+    addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
+    listeners = [listener for listener in sockets() if listener.remote is None]
+    names = processes(listeners, 0).names
+    owners = {listener.local[1]: names.get(listener.pid or 0, "another program") for listener in listeners}
+    ports = {address: parse_address(address, any_port=True)[1] for address in addresses}
+    conflicts = [f"{owners[port]} has {address}" for address, port in ports.items() if port in owners]
+    if conflicts:
         fix = "stop it, or choose other ports with --listen, --raft-listen and in the config file"
-        return Check("ports", "failed", "; ".join(taken), ("peers",), fix)
-    return Check("ports", "ok", f"{', '.join(wanted)}: free")
+        return Check("ports", "failed", "; ".join(conflicts), ("peers",), fix)
+    return Check("ports", "ok", f"{', '.join(addresses)}: free")
 
 
 def _clock() -> Check:
-    """Asks the kernel whether something keeps its clock right."""
+    """Check whether the kernel considers its clock synchronized."""
     if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX)) != _TIME_ERROR:
         return Check("clock", "ok", "synchronised")
-    lost = ("schedules", "certificates")
-    return Check("clock", "limited", "not synchronised", lost, "start a time service, such as chrony")
+    affected = ("schedules", "certificates")
+    return Check("clock", "limited", "not synchronised", affected, "start a time service, such as chrony")
 
 
 def _sandbox() -> Check:
-    """Builds the walls around a process of its own, as a peer of this user would."""
+    """Check which isolation mechanisms work, by sandboxing a child process as this user's peer would."""
     try:
-        walls = sandbox.tried()
+        errors_by_mechanism = sandbox.tried()
     except (OSError, subprocess.TimeoutExpired, ValueError) as error:
-        walls = {"all": str(error)}
-    missing = [f"{wall} ({why})" for wall, why in walls.items() if why]
+        errors_by_mechanism = {"all": str(error)}
+    missing = [f"{mechanism} ({reason})" for mechanism, reason in errors_by_mechanism.items() if reason]
     if not missing:
-        return Check("sandbox", "ok", ", ".join(walls))
-    lost = ("full isolation of probes, hooks, loads and notifiers",)
-    return Check("sandbox", "limited", f"without {', '.join(missing)}", lost, "docs/security.md, The sandbox")
+        return Check("sandbox", "ok", ", ".join(errors_by_mechanism))
+    affected = ("full isolation of probes, hooks, loads and notifiers",)
+    return Check("sandbox", "limited", f"without {', '.join(missing)}", affected, "docs/security.md, The sandbox")
 
 
 def _needs() -> Iterator[Check]:
-    """What faults need, as each of them says. One thing that is missing is told once, with all that need it."""
+    """Check the capabilities that faults require. Each cause is reported once, with every fault that it affects."""
     faults = list(FAULTS.values())
     missing: dict[str, Check] = {}
     for need in needs.NEEDS.values():
-        lacks = needs.lacks(need.name)
-        if not lacks:
+        reason = needs.lacks(need.name)
+        if not reason:
             yield Check(need.name, "ok", need.meaning)
             continue
-        users = [fault.type for fault in faults if need.name in fault.needs]
-        first = missing.setdefault(lacks, Check(need.name, "limited", lacks, (), need.how))
-        affects = dict.fromkeys([*first.affects, *users, *([need.serves] if need.serves else [])])
-        missing[lacks] = first._replace(affects=tuple(affects))
+        affected_faults = [fault.type for fault in faults if need.name in fault.needs]
+        check = missing.setdefault(reason, Check(need.name, "limited", reason, (), need.how))
+        affects = dict.fromkeys([*check.affects, *affected_faults, *([need.serves] if need.serves else [])])
+        missing[reason] = check._replace(affects=tuple(affects))
     yield from missing.values()

@@ -1,4 +1,4 @@
-"""The peer that runs somebody's first experiments: its name, its ports, and its proxies."""
+"""Planning of the peer that runs a new user's first experiments: its name, its ports and its proxies."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ from raftchaos.first_steps.service import Service, commands, container_behind, r
 
 @dataclass(frozen=True, slots=True)
 class FirstPeer:
-    """A peer that can start on this machine as it is now."""
+    """The configuration of a peer that can start on this machine in its current state."""
 
     settings: dict[str, Any]
-    """Its config file."""
+    """The contents of the peer's configuration file."""
     proxies: list[Proxy]
-    """Those of the dependencies."""
+    """The proxies in front of the dependencies."""
     entry: Proxy | None = None
-    """The one in front of the service itself."""
+    """The proxy in front of the service itself, if there is one."""
 
     @property
     def name(self) -> str:
-        """Of its node."""
+        """The peer's node name."""
         return str(self.settings.get("name") or default_name())
 
     @property
     def listen(self) -> str:
-        """Address of its API."""
+        """The address of the peer's API."""
         return str(self.settings.get("listen", DEFAULT_API))
 
 
@@ -48,43 +48,61 @@ def place_peer(
     *,
     entry: bool = False,
 ) -> FirstPeer:
-    """A peer with a proxy for each dependency (name, address), where the service can reach it. If its config file
-    exists, what it says stays: the service may use its proxies already. `clusters` are those of the addresses at which
-    servers announce others. With `entry` the service gets a proxy, too.
+    """Plan a peer with a proxy for each dependency, at an address that the service can reach.
 
-    Raises UsageError and InvalidDocument if that file is wrong.
+    Args:
+        dependencies: The name and the address of each dependency.
+        config: The configuration file. If it exists, its settings are kept, because the service may already use its
+            proxies.
+        clusters: The addresses of dependencies that announce other servers.
+        entry: Whether to put a proxy in front of the service too.
+
+    Raises:
+        UsageError: The configuration file is unusable.
+        InvalidDocument: The configuration file is invalid.
     """
-    before: Mapping[str, Any] = read_config(config) if config.exists() else {}
-    there = before.get("proxies", [])
-    kept = [Proxy(each["name"], each["listen"], each["upstream"], each.get("cluster", "")) for each in there]
+    existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
+    existing_entries = existing_settings.get("proxies", [])
+    existing_proxies = [
+        Proxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", "")) for proxy in existing_entries
+    ]
     container = container_behind(service.port, commands()) if service.here else ""
-    taken = {one.local[1] for one in sockets() if one.remote is None}
-    made = proxies(dependencies, reached_from(container or service.host, service.port), taken, kept, clusters)
-    # only the peer's own load uses it, so nobody else needs to reach it
-    itself = [("service", format_address(service.host, service.port))] * entry
-    front = proxies(itself, "127.0.0.1", taken, [*kept, *made])
-    written = [*there, *(proxy.written() for proxy in (*made, *front) if proxy not in kept)]
-    own = before or {**_free_name(config.parent), **_free_ports(taken)}
-    return FirstPeer({**own, "proxies": written}, made, *front)
+    busy_ports = {tcp_socket.local[1] for tcp_socket in sockets() if tcp_socket.remote is None}
+    dependency_proxies = proxies(
+        dependencies, reached_from(container or service.host, service.port), busy_ports, existing_proxies, clusters
+    )
+    # Only the peer's own load uses the entry proxy, so it listens on loopback.
+    entry_upstreams = [("service", format_address(service.host, service.port))] if entry else []
+    entry_proxies = proxies(entry_upstreams, "127.0.0.1", busy_ports, [*existing_proxies, *dependency_proxies])
+    proxy_entries = [
+        *existing_entries,
+        *(proxy.written() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
+    ]
+    settings = existing_settings or {**_free_name(config.parent), **_free_ports(busy_ports)}
+    return FirstPeer({**settings, "proxies": proxy_entries}, dependency_proxies, *entry_proxies)
 
 
-def _free_ports(taken: Set[int]) -> dict[str, str]:
-    """Settings of the API and of Raft, if another program has the usual ports."""
-    if not taken & {parse_address(usual)[1] for usual in (DEFAULT_API, DEFAULT_RAFT_LISTEN)}:
+def _free_ports(busy_ports: Set[int]) -> dict[str, str]:
+    """Return settings for free API and Raft ports, or no settings if the default ports are free."""
+    if not busy_ports & {parse_address(address)[1] for address in (DEFAULT_API, DEFAULT_RAFT_LISTEN)}:
         return {}
-    port = next(port for port in range(7482, 65_534, 2) if not taken & {port, port + 1})
+    port = next(port for port in range(7482, 65_534, 2) if not busy_ports & {port, port + 1})
     return {"listen": f"127.0.0.1:{port}", "raft-listen": f"127.0.0.1:{port + 1}"}
 
 
 def _free_name(folder: Path) -> dict[str, str]:
-    """That of the project, or with a number if there was ever a peer of that name: two projects share nothing. Where
-    this user has no state directory, as in many containers, the peer's data is in the folder of its config file."""
-    own = name_from(absolute(folder).parent.name) or default_name()
-    name = own
+    """Return settings with an unused peer name and, if necessary, a data directory.
+
+    The peer is named after the project. A number is appended if a peer of that name has ever existed, so that two
+    projects share no state. If this user has no usable state directory, as in many containers, the data is stored next
+    to the configuration file.
+    """
+    base_name = name_from(absolute(folder).parent.name) or default_name()
+    name = base_name
     numbers = itertools.count(2)
     try:
         while default_data_dir(name).exists():
-            name = f"{own[:58]}-{next(numbers)}"
+            name = f"{base_name[:58]}-{next(numbers)}"
         usable = check_disk(default_data_dir(name)).state == "ok"
     except (OSError, MachineUnusable):
         usable = False

@@ -1,4 +1,4 @@
-"""The first search for weak spots, which `raftchaos init` offers."""
+"""Generation of the first exploration (search for weak spots), which `raftchaos init` offers."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from raftchaos.first_steps.experiments import Healthy, Json, Proxy
 from raftchaos.first_steps.service import Service
 
 NAME: Final = "weak-spots"
-_SPEAK_HTTP: Final = ("", "Elasticsearch", "ClickHouse")  # of what is unknown, a dry run tells
-_RATE: Final = 20  # requests a second: a service on a laptop keeps up
+# "" is an unknown service; a dry run shows its protocol.
+_SPEAK_HTTP: Final = ("", "Elasticsearch", "ClickHouse")
+_RATE: Final = 20  # A service on a laptop can sustain this rate.
 _DEADLINE: Final = 300
 
 
 def why_not(service: Service, dependencies: Iterable[str]) -> str:
-    """What a first search lacks, with dependencies at these addresses; empty if it makes sense."""
+    """Return why a service with these dependency addresses cannot be explored, or "" if it can."""
     if not service.url.startswith(INSECURE):
         return f"needs a service at an http:// URL, found {service}"
     if len({address for address in dependencies if _speaks_http(address)}) < 2:
@@ -26,10 +27,10 @@ def why_not(service: Service, dependencies: Iterable[str]) -> str:
     return ""
 
 
-def first_search(service: Service, healthy: Healthy, node: str, entry: Proxy, proxies: Iterable[Proxy]) -> Json:
-    """A search with requests of its own, in which each dependency that may speak HTTP is down or too slow."""
+def first_search(service: Service, criteria: Healthy, node: str, entry: Proxy, proxies: Iterable[Proxy]) -> Json:
+    """Return an exploration with its own load, in which each possible HTTP dependency is down or too slow."""
     url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
-    expect = {"errorShareBelow": 0.02, "latency": {"belowMs": healthy.below_ms}}
+    expect = {"errorShareBelow": 0.02, "latency": {"belowMs": criteria.below_ms}}
     return {
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosOrchestration",
@@ -46,7 +47,11 @@ def first_search(service: Service, healthy: Healthy, node: str, entry: Proxy, pr
                 "proxies": [proxy.name for proxy in proxies if _speaks_http(proxy.upstream)],
                 "faults": [
                     {"name": "down", "type": "http_error", "parameters": {"statusCode": 503}},
-                    {"name": "slow", "type": "latency", "parameters": {"latencyMs": min(2 * healthy.below_ms, 60_000)}},
+                    {
+                        "name": "slow",
+                        "type": "latency",
+                        "parameters": {"latencyMs": min(2 * criteria.below_ms, 60_000)},
+                    },
                 ],
             },
             "safety": {"deadlineSeconds": _DEADLINE},

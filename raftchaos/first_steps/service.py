@@ -1,4 +1,4 @@
-"""The service of somebody who is new: where it is, and what it answers now."""
+"""The service that a new user wants to test: parsing its address, and checking how it responds."""
 
 from __future__ import annotations
 
@@ -25,22 +25,22 @@ if TYPE_CHECKING:
 
 _LOOPBACK: Final = "127.0.0.1"
 _PATIENCE: Final = 5.0
-"""Seconds that an answer may take."""
+"""The time allowed for a connection or a response."""
 
 
 class Service(NamedTuple):
-    """A service, and where it answers."""
+    """The location of the service under test."""
 
     host: str
     port: int
     url: str
-    """Empty: it does not speak HTTP."""
+    """The service's URL, or empty if it does not speak HTTP."""
     guessed: bool = False
-    """Whether nobody has said that it speaks HTTP."""
+    """Whether HTTP is only an assumption, because the user gave just HOST:PORT."""
 
     @property
     def here(self) -> bool:
-        """Whether its address is one of this machine."""
+        """Whether the service runs on this machine."""
         return reached_from(self.host, self.port) == _LOOPBACK
 
     def __str__(self) -> str:
@@ -48,56 +48,63 @@ class Service(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """What a service says when it is asked once."""
+    """The outcome of a single request to the service."""
 
     status: int = 0
-    """0: it gave no answer over HTTP."""
+    """The HTTP status, or 0 if there was no HTTP response."""
     milliseconds: float = 0
     problem: str = ""
-    """Why it gave none."""
+    """The reason why there was no HTTP response."""
 
 
 def read_service(text: str) -> Service:
-    """The service at a URL or HOST:PORT. Raises UsageError."""
+    """Parse the service's URL or HOST:PORT.
+
+    Raises:
+        UsageError: The text is neither.
+    """
     text = text.strip()
     refuse_unix(text, "a probe asks over TCP: name the web server in front of it, or let it listen at a port, too")
     url = text
-    guessed = False
+    http_assumed = False
     if "://" not in text:
         address, slash, _ = text.partition("/")
         parse_address(address, what="the service")
         url = f"http://{text}{'' if slash else '/'}"
-        guessed = not slash
+        http_assumed = not slash
     if not is_url(url):
         raise UsageError(f"found {text[:80]!r} for the service, expected a URL such as http://127.0.0.1:8080/")
     parts = urlsplit(url)
-    return Service(str(parts.hostname), parts.port or (443 if parts.scheme == "https" else 80), url, guessed)
+    return Service(str(parts.hostname), parts.port or (443 if parts.scheme == "https" else 80), url, http_assumed)
 
 
 def refuse_unix(text: str, hint: str) -> None:
-    """Raises UsageError for the path of a Unix socket."""
+    """Raise `UsageError` if `text` is the path of a Unix socket."""
     if re.match(r"/|\./|unix:|http\+unix:", text):
         raise UsageError(f"found the Unix socket {text[:80]!r}, expected a TCP port", hint=hint)
 
 
 async def look(service: Service) -> tuple[Service, Seen]:
-    """The service, without a URL if it turns out not to speak HTTP, and what it answers to one request."""
+    """Send one request to the service, and return the service and the outcome.
+
+    If HTTP was only assumed and the service does not speak it, the returned service has no URL.
+    """
     from raftchaos.model.probes.http import HttpParameters
     from raftchaos.probes.asking import Allowed, CannotAsk
     from raftchaos.probes.means import Own
     from raftchaos.probes.reaching import Unreached, Way
 
-    way = Way(Own(Allowed()))
-    began = time.monotonic()
+    client = Way(Own(Allowed()))
+    started_at = time.monotonic()
     try:
         async with asyncio.timeout(_PATIENCE):
             try:
-                answer = await way.fetch(HttpParameters(url=service.url), service.url)
-                return service, Seen(answer.status, 1000 * (time.monotonic() - began))
+                response = await client.fetch(HttpParameters(url=service.url), service.url)
+                return service, Seen(response.status, 1000 * (time.monotonic() - started_at))
             except Unreached as error:
                 problem = describe_failure(error.failure)
             if service.guessed:
-                await way.connect(service.host, service.port)
+                await client.connect(service.host, service.port)
                 return service._replace(url=""), Seen(problem="it accepts connections, and does not speak HTTP")
     except (CannotAsk, Unreached) as error:
         problem = describe_failure(error.failure)
@@ -107,27 +114,30 @@ async def look(service: Service) -> tuple[Service, Seen]:
 
 
 async def problems_now(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
-    """What is wrong now: with the service, as this probe sees it, and with the way from here to its dependencies."""
+    """Return the current problems: a failure of the service's probe, and any unreachable dependencies."""
     from raftchaos.probes.asking import Allowed
     from raftchaos.probes.serving import question_of, reading
 
     failure = (await reading(probe.name, probe, question_of(probe, Allowed()))).failure
-    service = ""
+    service_problem = ""
     if failure is not None:
-        service = f"the service is not healthy, and no experiment begins until it is: {describe_failure(failure)}"
-    ways = await asyncio.gather(*map(_no_way_to, dependencies))
-    return [problem for problem in (service, *ways) if problem]
+        service_problem = (
+            f"the service is not healthy, and no experiment begins until it is: {describe_failure(failure)}"
+        )
+    dependency_problems = await asyncio.gather(*map(_no_way_to, dependencies))
+    return [problem for problem in (service_problem, *dependency_problems) if problem]
 
 
 async def _no_way_to(address: str) -> str:
+    """Return why this machine cannot connect to `address`, or "" if it can."""
     from raftchaos.probes.asking import Allowed, CannotAsk
     from raftchaos.probes.means import Own
     from raftchaos.probes.reaching import Unreached, Way
 
-    way = Way(Own(Allowed(link_local=True)))
+    client = Way(Own(Allowed(link_local=True)))
     try:
         async with asyncio.timeout(_PATIENCE):
-            await way.connect(*parse_service(address)[:2])
+            await client.connect(*parse_service(address)[:2])
     except (CannotAsk, Unreached) as error:
         return f"a proxy cannot relay to {address} from here: {describe_failure(error.failure)}"
     except TimeoutError:
@@ -136,28 +146,30 @@ async def _no_way_to(address: str) -> str:
 
 
 def reached_from(host: str, port: int) -> str:
-    """The address of this machine at which a service there can reach it: loopback for one on this machine."""
+    """Return the address at which a service on `host` can reach this machine. It is loopback for a local service."""
     with contextlib.suppress(OSError):
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-        family, _, _, _, where = min(found, key=lambda one: one[0] != socket.AF_INET)
+        address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+        family, _, _, _, remote_address = min(address_infos, key=lambda address_info: address_info[0] != socket.AF_INET)
         with socket.socket(family, socket.SOCK_DGRAM) as route:
-            route.connect(where)  # sends nothing
-            own = str(route.getsockname()[0])
-        if not is_loopback(own) and own != where[0]:
-            return own
+            route.connect(remote_address)  # Connecting a UDP socket selects a route without sending anything.
+            local_host = str(route.getsockname()[0])
+        if not is_loopback(local_host) and local_host != remote_address[0]:
+            return local_host
     return _LOOPBACK
 
 
-def container_behind(port: int, commands: Iterable[Sequence[str]]) -> str:
-    """The address of the container that has this port of the machine, by the command lines of Docker's proxies; empty
-    if none has."""
-    for words in commands:
-        options = dict(itertools.pairwise(words))
-        if words and words[0].endswith("docker-proxy") and options.get("-host-port") == str(port):
+def container_behind(port: int, command_lines: Iterable[Sequence[str]]) -> str:
+    """Return the address of the container that publishes `port` on this machine, or "" if there is none.
+
+    The address is taken from the command line of the matching docker-proxy process.
+    """
+    for arguments in command_lines:
+        options = dict(itertools.pairwise(arguments))
+        if arguments and arguments[0].endswith("docker-proxy") and options.get("-host-port") == str(port):
             return options.get("-container-ip", "")
     return ""
 
 
 def commands() -> list[list[str]]:
-    """The command lines of all processes that this user may see."""
+    """Return the command lines of all processes that are visible to this user."""
     return [process.info["cmdline"] for process in psutil.process_iter(["cmdline"]) if process.info["cmdline"]]

@@ -1,1 +1,21 @@
-"""Experiments of other tools, translated into ours."""
+"""Importers that translate the experiments of Chaos Mesh, mockforge.io and toxiproxy into raftchaos documents.
+
+A *source document* is a YAML or JSON document of another tool. A *translator* is a function that consumes its fields
+and returns raftchaos documents. No field is dropped silently: a field that is not translated exactly gets a *remark*
+with its file and line, which marks it as *lost* (not carried over), *decided* (approximated, for the user to check) or
+*ignored* (irrelevant to the experiment). DESIGN.md gives the reasons.
+
+The shared modules are:
+
+- `dispatch` is the entry point. It recognizes the tool and calls its translator.
+- `source_document` parses source documents and tracks which of their fields have been consumed.
+- `ignored_fields` lists the fields that a translator may ignore.
+- `builder` turns a timeline of faults into a valid experiment.
+- `units`, `pods`, `http_requests` and `stress_ng` translate quantities, pod selectors, HTTP requests and stressors.
+
+The translators are:
+
+- `chaos_mesh`, `chaos_mesh_physical` and `chaos_mesh_workflow` for the resources of Chaos Mesh.
+- `mockforge` for the chaos orchestrations of mockforge.io.
+- `toxiproxy` for the configuration and the state of toxiproxy.
+"""

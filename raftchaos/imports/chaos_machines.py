@@ -1,4 +1,7 @@
-"""PhysicalMachineChaos of Chaos Mesh: the same on machines without Kubernetes, which are nodes here."""
+"""The translator for Chaos Mesh's PhysicalMachineChaos, whose machines correspond to raftchaos nodes.
+
+The helpers for rates, stressors and packet correlation also serve the resources that target pods.
+"""
 
 from __future__ import annotations
 
@@ -14,153 +17,163 @@ from raftchaos.imports.units import bandwidth, seconds, whole
 
 
 def on_machines(spec: Part) -> tuple[list[Fault], dict[str, Any]]:
-    """The faults, and the fields that say on which nodes."""
+    """Return the faults of a PhysicalMachineChaos, and the fields that select its nodes."""
     action = spec.text("action")
     spec.ignore(NeverMatters.MESH_MACHINE)
-    where = _nodes(spec)
-    said = spec.part(action)
+    placement = _nodes(spec)
+    settings = spec.part(action)
     if action not in _ACTIONS:
         family = action.partition("-")[0]
         nearest = _NEAREST.get(action) or _NEAREST.get(family, "partition, which cuts a machine off")
-        said.lose(f"{action} has no equivalent; the nearest is {nearest}")
-        return [], where
-    said.ignore(NeverMatters.MESH_MACHINE)
-    return _ACTIONS[action](said), where
+        settings.lose(f"{action} has no equivalent; the nearest is {nearest}")
+        return [], placement
+    settings.ignore(NeverMatters.MESH_MACHINE)
+    return _ACTIONS[action](settings), placement
 
 
 def _nodes(spec: Part) -> dict[str, Any]:
     selector = spec.part("selector")
     selector.approximate("nodes have no namespaces", "namespaces")
-    many = how_many(spec, "all") or {"count": 1}
-    many = {} if many == {"percent": 100} else many
-    nodes: dict[str, Any] = dict(many)
+    quantity = how_many(spec, "all") or {"count": 1}
+    quantity = {} if quantity == {"percent": 100} else quantity
+    nodes: dict[str, Any] = dict(quantity)
     if machines := selector.mapping("physicalMachines"):
-        nodes["names"] = [str(name) for found in machines.values() if isinstance(found, list) for name in found]
+        nodes["names"] = [
+            str(name)
+            for machine_names in machines.values()
+            if isinstance(machine_names, list)
+            for name in machine_names
+        ]
     elif labels := selector.mapping("labelSelectors"):
-        nodes["selector"] = {name: str(wanted) for name, wanted in labels.items()}
-    if addresses := [name_of(address_of(said)[0]) for said in spec.texts("address")]:
-        nodes = {**many, "names": addresses}
+        nodes["selector"] = {name: str(value) for name, value in labels.items()}
+    if addresses := [name_of(address_of(address)[0]) for address in spec.texts("address")]:
+        nodes = {**quantity, "names": addresses}
         spec.leave_out(f"nodes are chosen by their names, not by addresses: is {', '.join(addresses)} right?")
     return {"targetNodes": nodes} if nodes else {}
 
 
-def queue(part: Part) -> None:
-    """Reports the fields of a limit of bandwidth beside its rate."""
-    part.approximate(
+def queue(limit: Part) -> None:
+    """Report the queue and burst settings of a bandwidth limit, which are not carried over."""
+    limit.approximate(
         "only the rate is carried over, not the queue and the burst", "limit", "buffer", "peakrate", "minburst"
     )
 
 
-def rate(part: Part) -> float:
-    """Kilobytes a second; Chaos Mesh counts in bytes, whatever its `bps` looks like, and its kilo is 1024."""
-    queue(part)
-    if str(part.peek("rate")).lower().endswith("bit"):
-        return max(1.0, bandwidth(part.text("rate")))
-    found = part.size("rate") or 0
-    part.decide(f"`bps` are bytes a second there: {found:,} bytes a second", "rate")
-    return whole(max(1.0, found / 1000))
+def rate(limit: Part) -> float:
+    """Consume a bandwidth limit and return it in kilobytes per second.
+
+    In Chaos Mesh, `bps` means bytes per second, and a kilobyte is 1024 bytes.
+    """
+    queue(limit)
+    if str(limit.peek("rate")).lower().endswith("bit"):
+        return max(1.0, bandwidth(limit.text("rate")))
+    bytes_per_second = limit.size("rate") or 0
+    limit.decide(f"`bps` are bytes a second there: {bytes_per_second:,} bytes a second", "rate")
+    return whole(max(1.0, bytes_per_second / 1000))
 
 
 def held(memory: Part) -> dict[str, Any]:
-    """The parameters of memory_pressure: bytes, or percent of the limit."""
+    """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the limit."""
     memory.ignore(NeverMatters.MESH_MEMORY)
     if "size" in memory and not str(memory.peek("size")).endswith("%"):
         return {"bytes": memory.size("size") or 0}
     return {"percent": memory.number("size") or 100}
 
 
-def independent(part: Part) -> None:
-    """Reports a correlation between packets, before the other fields are taken."""
-    if "latency" in part and not seconds(part.peek("jitter")):
-        part.approximate("without jitter a correlation changes nothing", "correlation")
-    part.only("correlation", 0, otherwise="packets are touched independently of each other, without `correlation`")
+def independent(settings: Part) -> None:
+    """Report a `correlation` between packets. Call this before `latency` and `jitter` are consumed."""
+    if "latency" in settings and not seconds(settings.peek("jitter")):
+        settings.approximate("without jitter a correlation changes nothing", "correlation")
+    settings.only("correlation", 0, otherwise="packets are touched independently of each other, without `correlation`")
 
 
 def busy(cpu: Part) -> list[Fault]:
-    """CPUs that are kept busy; a load of 0 is none."""
+    """Translate a CPU stressor into a cpu_load fault. A load of 0 yields no fault."""
     workers = cpu.number("workers") or 1
     load = cpu.number("load")
     return [] if load == 0 else [("cpu_load", {"workers": workers, "percent": load or 100})]
 
 
-def _where(said: Part) -> dict[str, Any]:
-    found = hosts([*said.texts("hostname"), *said.texts("ip-address")])
-    for name, ours in (("device", "interface"), ("ip-protocol", "protocol")):
-        if (value := said.text(name)) not in ("", "all"):
-            found[ours] = value
-    for name, ours in (("egress-port", "ports"), ("source-port", "localPorts")):
-        if numbers := said.texts(name):
-            found[ours] = ports(numbers)
-    independent(said)
-    return found
+def _where(settings: Part) -> dict[str, Any]:
+    """Consume the hosts, interface, protocol and ports that select the affected packets."""
+    parameters = hosts([*settings.texts("hostname"), *settings.texts("ip-address")])
+    for name, parameter_name in (("device", "interface"), ("ip-protocol", "protocol")):
+        if (value := settings.text(name)) not in ("", "all"):
+            parameters[parameter_name] = value
+    for name, parameter_name in (("egress-port", "ports"), ("source-port", "localPorts")):
+        if numbers := settings.texts(name):
+            parameters[parameter_name] = ports(numbers)
+    independent(settings)
+    return parameters
 
 
-def _delay(said: Part) -> list[Fault]:
-    independent(said)
-    times = {"delayMs": said.seconds("latency") or 0, "jitterMs": said.seconds("jitter") or 0}
-    return [("network_delay", {**_where(said), **{name: whole(1000 * value) for name, value in times.items()}})]
+def _delay(settings: Part) -> list[Fault]:
+    independent(settings)
+    durations = {"delayMs": settings.seconds("latency") or 0, "jitterMs": settings.seconds("jitter") or 0}
+    return [("network_delay", {**_where(settings), **{name: whole(1000 * value) for name, value in durations.items()}})]
 
 
 def _share(name: str) -> Callable[[Part], list[Fault]]:
-    return lambda said: [("network_delay", {**_where(said), "delayMs": 0, name: said.number("percent")})]
+    """Return a translator that stores an action's `percent` in the network_delay parameter `name`."""
+    return lambda settings: [("network_delay", {**_where(settings), "delayMs": 0, name: settings.number("percent")})]
 
 
-def _partition(said: Part) -> list[Fault]:
-    return [("partition", {**_where(said), "direction": direction(said)})]
+def _partition(settings: Part) -> list[Fault]:
+    return [("partition", {**_where(settings), "direction": direction(settings)})]
 
 
-def _process(said: Part) -> list[Fault]:
-    parameters: dict[str, Any] = {"name": said.text("process")}
-    number = said.number("signal")
+def _process(settings: Part) -> list[Fault]:
+    parameters: dict[str, Any] = {"name": settings.text("process")}
+    signal_number = settings.number("signal")
     if parameters["name"].isdecimal():
-        said.lose("processes are selected by their names, not their numbers")
+        settings.lose("processes are selected by their names, not their numbers")
         return []
-    if number == signal.SIGSTOP:
-        said.approximate("the processes continue afterwards; no command is run", "recoverCmd")
+    if signal_number == signal.SIGSTOP:
+        settings.approximate("the processes continue afterwards; no command is run", "recoverCmd")
         return [("process_pause", parameters)]
-    if number is not None and int(number) in set(signal.Signals):
-        parameters["signal"] = signal.Signals(int(number)).name
-    elif number is not None:
-        said.leave_out(f"there is no signal {number:g}; here it is SIGKILL")
-    said.lose("processes are not started again; the nearest is process_restart with a `command`", "recoverCmd")
+    if signal_number is not None and int(signal_number) in set(signal.Signals):
+        parameters["signal"] = signal.Signals(int(signal_number)).name
+    elif signal_number is not None:
+        settings.leave_out(f"there is no signal {signal_number:g}; here it is SIGKILL")
+    settings.lose("processes are not started again; the nearest is process_restart with a `command`", "recoverCmd")
     return [("process_kill", parameters)]
 
 
-def _fill(said: Part) -> list[Fault]:
-    return [("disk_fill", {"path": _folder(said), "bytes": said.size("size") or 0})]
+def _fill(settings: Part) -> list[Fault]:
+    return [("disk_fill", {"path": _folder(settings), "bytes": settings.size("size") or 0})]
 
 
-def _load(said: Part) -> list[Fault]:
-    said.approximate("the disk is busy for the whole step, not for this many bytes", "size")
-    workers = said.number("payload-process-num") or 1
-    return [("disk_io_load", {"path": _folder(said), "workers": workers})]
+def _load(settings: Part) -> list[Fault]:
+    settings.approximate("the disk is busy for the whole step, not for this many bytes", "size")
+    workers = settings.number("payload-process-num") or 1
+    return [("disk_io_load", {"path": _folder(settings), "workers": workers})]
 
 
-def _folder(said: Part) -> str:
-    path = said.text("path", default="/tmp")
-    folder = path.rpartition("/")[0] or path
-    if folder != path:
-        said.decide(f"a file of its own is used, in {folder}", "path")
-    return folder
+def _folder(settings: Part) -> str:
+    path = settings.text("path", default="/tmp")
+    directory = path.rpartition("/")[0] or path
+    if directory != path:
+        settings.decide(f"a file of its own is used, in {directory}", "path")
+    return directory
 
 
 _ACTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
     "stress-cpu": busy,
-    "stress-mem": lambda said: [("memory_pressure", held(said))],
+    "stress-mem": lambda settings: [("memory_pressure", held(settings))],
     "disk-fill": _fill,
     "disk-read-payload": _load,
     "disk-write-payload": _load,
     "network-delay": _delay,
-    "network-loss": lambda said: [
-        ("packet_loss", {**_where(said), "percent": said.number("percent"), "direction": "outgoing"})
+    "network-loss": lambda settings: [
+        ("packet_loss", {**_where(settings), "percent": settings.number("percent"), "direction": "outgoing"})
     ],
     "network-corrupt": _share("corruptPercent"),
     "network-duplicate": _share("duplicatePercent"),
     "network-partition": _partition,
-    "network-bandwidth": lambda said: [
-        ("network_bandwidth", {**_where(said), "kilobytesPerSecond": rate(said), "direction": "outgoing"}),
+    "network-bandwidth": lambda settings: [
+        ("network_bandwidth", {**_where(settings), "kilobytesPerSecond": rate(settings), "direction": "outgoing"}),
     ],
-    "network-down": lambda said: [("partition", _where(said))],
+    "network-down": lambda settings: [("partition", _where(settings))],
     "process": _process,
 }
 

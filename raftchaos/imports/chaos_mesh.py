@@ -1,4 +1,8 @@
-"""Resources of Chaos Mesh: what they do, for how long, and to which pods or machines."""
+"""The translator for single Chaos Mesh resources, such as NetworkChaos, PodChaos and StatusCheck.
+
+A chaos resource is translated into faults, a duration, and a placement, which is the set of step fields that select the
+pods or machines.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +18,11 @@ from raftchaos.imports.http_requests import statuses
 from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.pods import chosen, named, on_port, other_ends
 from raftchaos.imports.stress_ng import translate_stressors
-from raftchaos.imports.units import seconds as interval_of
-from raftchaos.imports.units import whole
+from raftchaos.imports.units import seconds, whole
 
 
 def translate(source: Part) -> list[dict[str, Any]]:
-    """A resource of its own as an experiment of one step."""
+    """Translate a standalone chaos resource into an experiment with one step."""
     kind = source.text("kind")
     name, namespace = named(source, kind)
     experiment = Experiment(name)
@@ -28,102 +31,120 @@ def translate(source: Part) -> list[dict[str, Any]]:
 
 
 def add(
-    experiment: Experiment, name: str, kind: str, spec: Part, namespace: str, start: float, most: float | None
+    experiment: Experiment, name: str, kind: str, spec: Part, namespace: str, start: float, max_seconds: float | None
 ) -> float:
-    """Adds what a resource does from `start` on, `most` seconds at the longest. Returns when it ends."""
-    faults, where, told = effect(kind, spec, namespace)
+    """Add a resource's faults to the timeline at `start`, and return the time at which they end.
+
+    Args:
+        max_seconds: The deadline of the enclosing workflow template, or None if there is none.
+    """
+    faults, placement, declared_seconds = effect(kind, spec, namespace)
     if "scheduler" in spec:
         experiment.repeat(spec.part("scheduler"), "cron")
-    length = min(filter(None, (told, most)), default=0.0)
-    if not length:
-        length = DEFAULT_SECONDS
+    duration = min(filter(None, (declared_seconds, max_seconds)), default=0.0)
+    if not duration:
+        duration = DEFAULT_SECONDS
         if not all(type_ in ONCE for type_, _ in faults):
             spec.decide(f"lasts until it is deleted; here {DEFAULT_SECONDS:g} s")
-    experiment.add(name, faults, start, length, where)
-    return start + length
+    experiment.add(name, faults, start, duration, placement)
+    return start + duration
 
 
 def effect(kind: str, spec: Part, namespace: str) -> tuple[list[Fault], dict[str, Any], float | None]:
-    """What a resource does, where, and how many seconds; None: until it is deleted."""
-    seconds = spec.seconds("duration", "duration_seconds")
+    """Return a resource's faults, placement and duration in seconds. None means "until it is deleted"."""
+    duration = spec.seconds("duration", "duration_seconds")
     interval = short_interval(spec.peek("scheduler"), "cron")
     if kind == "PhysicalMachineChaos":
-        faults, where = on_machines(spec)
+        faults, placement = on_machines(spec)
     elif kind in IN_PODS:
         faults = IN_PODS[kind](spec, namespace)
-        where = chosen(spec, namespace)
+        placement = chosen(spec, namespace)
         if kind == "HTTPChaos":
-            faults = on_port(faults, where)
+            faults = on_port(faults, placement)
     else:
         spec.lose(f"{kind} has no equivalent; the nearest is {_NEAREST.get(kind, 'a plug-in of your own (`custom`)')}")
         return [], {}, None
     if interval:
-        spec.part("scheduler").take("cron")  # which is the interval
-        return often(faults, interval, seconds or 0), where, None
-    return faults, where, seconds
+        spec.part("scheduler").take("cron")  # The expression was translated into `interval`.
+        return often(faults, interval, duration or 0), placement, None
+    return faults, placement, duration
 
 
-def short_interval(said: object, name: str) -> float:
-    """The seconds of `@every 15s`, which no schedule says; 0 if it is longer, or no interval."""
-    line = said.get(name) if isinstance(said, Mapping) else None
-    found = interval_of(line) if isinstance(line, str) and line.strip().startswith("@every") else None
-    return found if found and found < 60 else 0
+def short_interval(scheduler: object, name: str) -> float:
+    """Return the seconds of a schedule such as `@every 15s`, which is too frequent for cron.
+
+    Return 0 if the field `name` holds no interval, or an interval of a minute or more.
+    """
+    line = scheduler.get(name) if isinstance(scheduler, Mapping) else None
+    interval = seconds(line) if isinstance(line, str) and line.strip().startswith("@every") else None
+    return interval if interval and interval < 60 else 0
 
 
 def network(spec: Part, namespace: str) -> list[Fault]:
-    """NetworkChaos."""
-    answers = spec.peek("direction") in ("from", "both")
-    ends = other_ends(spec, namespace)
+    """Translate a NetworkChaos into one fault per action and remote endpoint."""
+    affects_incoming = spec.peek("direction") in ("from", "both")
+    endpoints = other_ends(spec, namespace)
     spec.only("scope", "pod", otherwise="only the traffic of the pods; that of whole nodes is done to `targetNodes`")
-    done = _network(spec)
-    if answers and any(type_ == "network_delay" for type_, _ in done):
+    faults = _network(spec)
+    if affects_incoming and any(type_ == "network_delay" for type_, _ in faults):
         spec.leave_out("network_delay touches packets that leave a pod, not those that arrive")
-    return [(type_, {**end, **parameters}) for end in ends for type_, parameters in done]
+    return [(type_, {**endpoint, **parameters}) for endpoint in endpoints for type_, parameters in faults]
 
 
 def _network(spec: Part) -> list[Fault]:
-    """What is done, wherever the other end is."""
-    way = direction(spec, "to")
+    """Return the faults for the action of a NetworkChaos, without the remote endpoints."""
+    packet_direction = direction(spec, "to")
     device = spec.text("device")
-    where = {"interface": device} if device else {}
+    interface = {"interface": device} if device else {}
     faults: list[Fault] = []
     action = spec.choice("action", _NETWORK_ACTIONS)
     if action == "bandwidth":
-        return [("network_bandwidth", {**where, "kilobytesPerSecond": rate(spec.part(action)), "direction": way})]
+        return [
+            (
+                "network_bandwidth",
+                {**interface, "kilobytesPerSecond": rate(spec.part(action)), "direction": packet_direction},
+            )
+        ]
     if action == "partition":
-        share = spec.part("partition").number("dropPercent")
-        if share is not None and share < 100:
-            return [("packet_loss", {**where, "percent": share, "direction": way})]
+        drop_percent = spec.part("partition").number("dropPercent")
+        if drop_percent is not None and drop_percent < 100:
+            return [("packet_loss", {**interface, "percent": drop_percent, "direction": packet_direction})]
         type_ = "packet_reject" if spec.choice("partitionBehavior", ("drop", "reject")) == "reject" else "partition"
-        return [(type_, {**where, "direction": way})]
+        return [(type_, {**interface, "direction": packet_direction})]
     delay = network_delay(spec)
     if delay:
-        faults.append(("network_delay", {**where, **delay}))
+        faults.append(("network_delay", {**interface, **delay}))
     loss = spec.part("loss")
     if "loss" in loss:
-        faults.append(("packet_loss", {**where, "percent": loss.number("loss"), "direction": way}))
+        faults.append(("packet_loss", {**interface, "percent": loss.number("loss"), "direction": packet_direction}))
     if "rate" in (limit := spec.part("rate")):
-        faults.append(("network_bandwidth", {**where, "kilobytesPerSecond": rate(limit), "direction": way}))
+        faults.append(
+            ("network_bandwidth", {**interface, "kilobytesPerSecond": rate(limit), "direction": packet_direction})
+        )
     independent(loss)
     return faults
 
 
 def network_delay(spec: Part) -> dict[str, Any]:
-    """The parameters of network_delay for all that netem does to packets but dropping them."""
+    """Return the parameters of network_delay, which covers netem's delay, duplication, corruption and reordering."""
     delay = spec.part("delay")
-    found = dict[str, Any]()
+    parameters = dict[str, Any]()
     independent(delay)
     if "latency" in delay:
-        found["delayMs"] = whole(1000 * (delay.seconds("latency") or 0))
+        parameters["delayMs"] = whole(1000 * (delay.seconds("latency") or 0))
         if jitter := delay.seconds("jitter"):
-            found["jitterMs"] = whole(1000 * jitter)
+            parameters["jitterMs"] = whole(1000 * jitter)
     reorder = delay.part("reorder") if "reorder" in delay else spec.part("reorder")
-    for part, name in ((spec.part("duplicate"), "duplicate"), (spec.part("corrupt"), "corrupt"), (reorder, "reorder")):
-        if name in part:
-            found[f"{name}Percent"] = part.number(name)
-        part.only("gap", 0, otherwise="any packet may be reordered, without a gap")
-        independent(part)
-    return {"delayMs": 0, **found} if found else {}
+    for section, name in (
+        (spec.part("duplicate"), "duplicate"),
+        (spec.part("corrupt"), "corrupt"),
+        (reorder, "reorder"),
+    ):
+        if name in section:
+            parameters[f"{name}Percent"] = section.number(name)
+        section.only("gap", 0, otherwise="any packet may be reordered, without a gap")
+        independent(section)
+    return {"delayMs": 0, **parameters} if parameters else {}
 
 
 def _pods(spec: Part, _: str) -> list[Fault]:
@@ -135,9 +156,9 @@ def _pods(spec: Part, _: str) -> list[Fault]:
 
 
 def _stress(spec: Part, _: str) -> list[Fault]:
-    if free := spec.text("stressngStressors"):  # takes the place of the others
+    if arguments := spec.text("stressngStressors"):
         spec.approximate("`stressngStressors` takes its place, there and here", "stressors")
-        return _stress_ng(spec, free)
+        return _stress_ng(spec, arguments)
     faults: list[Fault] = []
     stressors = spec.part("stressors")
     cpu = stressors.part("cpu")
@@ -170,8 +191,8 @@ def _http(spec: Part, _: str) -> list[Fault]:
     match = {name: value for name, value in match.items() if value and value != "*"}
     if match or headers:
         common["match"] = {**match, **({"header": headers} if headers else {})}
-    if share := spec.number("percent", "percentage"):  # which others think of, too
-        common["probability"] = share / 100
+    if percent := spec.number("percent", "percentage"):  # Chaos Mesh has no such field, but authors expect one.
+        common["probability"] = percent / 100
     faults: list[Fault] = []
     if spec.flag("abort"):
         faults.append(("http_abort", common))
@@ -179,49 +200,52 @@ def _http(spec: Part, _: str) -> list[Fault]:
             spec.decide("the service gets the request, and the connection breaks in its answer", "abort")
     if delay := spec.seconds("delay"):
         faults.append(("latency", {**common, "latencyMs": whole(1000 * delay), "direction": direction}))
-    for part in (spec.part("replace"), spec.part("patch")):
-        faults += _rewritten(part, common, direction)
+    for rewrite in (spec.part("replace"), spec.part("patch")):
+        faults += _rewritten(rewrite, common, direction)
     spec.lose("requests are chosen by their own headers or by the status of the answer", "response_headers")
     spec.lose("only a proxy that ends TLS can do this: `raftchaos proxy add`", "tls")
     return faults
 
 
-def _code(part: Part, direction: str) -> float | None:
+def _code(source: Part, direction: str) -> float | None:
     if direction == "upstream":
-        part.approximate("a request has no status, there or here", "code")
-    return part.number("code")
+        source.approximate("a request has no status, there or here", "code")
+    return source.number("code")
 
 
-def _rewritten(part: Part, common: dict[str, Any], direction: str) -> list[Fault]:
-    change: dict[str, Any] = {}
-    part.lose("requests are not sent elsewhere; the nearest is http_modify, upstream", "path", "method", "queries")
-    if (code := _code(part, direction)) is not None:
-        change["statusCode"] = code
-    if "headers" in part:
-        if part.path[-1] == "patch":
-            part.decide("headers of the same name are replaced, not added to", "headers")
-        change["setHeaders"] = _headers(part)
-    if isinstance(part.peek("body"), dict):
-        patch = part.part("body")
+def _rewritten(rewrite: Part, common: dict[str, Any], direction: str) -> list[Fault]:
+    """Translate the `replace` or `patch` section of an HTTPChaos into an http_modify fault."""
+    changes: dict[str, Any] = {}
+    rewrite.lose("requests are not sent elsewhere; the nearest is http_modify, upstream", "path", "method", "queries")
+    if (code := _code(rewrite, direction)) is not None:
+        changes["statusCode"] = code
+    if "headers" in rewrite:
+        if rewrite.path[-1] == "patch":
+            rewrite.decide("headers of the same name are replaced, not added to", "headers")
+        changes["setHeaders"] = _headers(rewrite)
+    if isinstance(rewrite.peek("body"), dict):
+        patch = rewrite.part("body")
         patch.only("type", "JSON", otherwise="a patch is JSON")
         body = patch.take("value")
         patch.leave_out("the whole body is replaced, not merged with that of the service")
-    elif isinstance(body := part.take("body"), str):
+    elif isinstance(body := rewrite.take("body"), str):
         try:
             body = base64.b64decode(body, validate=True).decode()
-        except ValueError:  # also of base64 itself
-            part.leave_out("the body is no text in base64; it was taken as it stands")
+        except ValueError:  # This covers both invalid base64 and invalid UTF-8.
+            rewrite.leave_out("the body is no text in base64; it was taken as it stands")
     if body is not None:
-        change["body"] = body
-    return [("http_modify", {**common, **change, "direction": direction})] if change else []
+        changes["body"] = body
+    return [("http_modify", {**common, **changes, "direction": direction})] if changes else []
 
 
-def _headers(part: Part) -> dict[str, str]:
-    """Headers by name, from a mapping, whose values may be lists, or from pairs."""
-    said = part.take("headers") if isinstance(part.peek("headers"), list) else part.mapping("headers")
-    pairs = said.items() if isinstance(said, Mapping) else said or ()
-    found = [pair for pair in pairs if isinstance(pair, list | tuple) and len(pair) == 2]
-    return {str(name): ", ".join(map(str, value)) if isinstance(value, list) else str(value) for name, value in found}
+def _headers(source: Part) -> dict[str, str]:
+    """Consume `headers`, which is a list of pairs or a mapping. Multiple values are joined with commas."""
+    headers = source.take("headers") if isinstance(source.peek("headers"), list) else source.mapping("headers")
+    pairs = headers.items() if isinstance(headers, Mapping) else headers or ()
+    valid_pairs = [pair for pair in pairs if isinstance(pair, list | tuple) and len(pair) == 2]
+    return {
+        str(name): ", ".join(map(str, value)) if isinstance(value, list) else str(value) for name, value in valid_pairs
+    }
 
 
 def _dns(spec: Part, _: str) -> list[Fault]:
@@ -260,21 +284,22 @@ _NEAREST: Final = {
     "GCPChaos": "process_kill or partition on the machine itself",
     "AzureChaos": "process_kill or partition on the machine itself",
 }
+"""The closest raftchaos faults for the kinds that have no equivalent."""
 
 KINDS: Final = (*IN_PODS, "PhysicalMachineChaos", *_NEAREST, "JVMChaos", "KernelChaos")
-"""The kinds that break something."""
+"""The kinds of resource that inject faults."""
 
 
 def status_check_alone(source: Part) -> list[dict[str, Any]]:
-    """A StatusCheck of its own does nothing: it is told as the probe that it would be."""
+    """Report the probe that a standalone StatusCheck would become. It has no faults, so it yields no document."""
     name, _ = named(source, "status-check")
-    if found := status_check(source.part("spec"), name):
-        source.leave_out(f"a check is no experiment; a probe for `steadyState` of one: {json.dumps(found)}")
+    if probe := status_check(source.part("spec"), name):
+        source.leave_out(f"a check is no experiment; a probe for `steadyState` of one: {json.dumps(probe)}")
     return []
 
 
 def status_check(spec: Part, name: str) -> dict[str, Any] | None:
-    """A StatusCheck as a probe."""
+    """Translate a StatusCheck into a probe. Return None if it is not an HTTP check."""
     http = spec.part("http")
     if "url" not in http:
         spec.lose("only checks by HTTP can be asked here")
@@ -288,20 +313,23 @@ def status_check(spec: Part, name: str) -> dict[str, Any] | None:
     code = criteria.text("statusCode", default="200")
     low, _, high = code.partition("-")
     if low.isdecimal() and high.isdecimal():
-        wanted: object = statuses(lambda one: int(low) <= one <= int(high))
+        expected_status: object = statuses(lambda status: int(low) <= status <= int(high))
     else:
-        wanted = int(code) if code.isdecimal() else code
-    probe = {"name": name, "type": "http", "parameters": parameters, "expect": {"status": wanted}}
+        expected_status = int(code) if code.isdecimal() else code
+    probe = {"name": name, "type": "http", "parameters": parameters, "expect": {"status": expected_status}}
     interval = spec.seconds("intervalSeconds") or 10
-    times = {"timeoutSeconds": spec.seconds("timeoutSeconds"), "successThreshold": spec.number("successThreshold")}
+    optional_fields = {
+        "timeoutSeconds": spec.seconds("timeoutSeconds"),
+        "successThreshold": spec.number("successThreshold"),
+    }
     spec.only("type", "HTTP", otherwise="only checks by HTTP can be asked here")
     spec.approximate("a probe is asked as long as its phases last", "duration")
     spec.ignore(NeverMatters.HISTORY)
-    once = spec.choice("mode", ("Synchronous", "Continuous")) == "Synchronous"
+    runs_once = spec.choice("mode", ("Synchronous", "Continuous")) == "Synchronous"
     return {
         **probe,
         "intervalSeconds": interval,
         **patience(spec.number("failureThreshold") or 3, interval),
-        **{name: value for name, value in times.items() if value},
-        **({"during": ["before"]} if once else {}),
+        **{name: value for name, value in optional_fields.items() if value},
+        **({"during": ["before"]} if runs_once else {}),
     }

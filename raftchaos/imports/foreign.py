@@ -1,6 +1,8 @@
-"""Documents of other tools as plain data that remembers its lines, and which of their fields were read.
+"""Parsing of other tools' YAML and JSON documents, with tracking of which fields a translator has consumed.
 
-Whatever a translator does not take is reported as lost, also fields that nobody has heard of: see DESIGN.md.
+A translator reads a document through `SourceNode`, which removes each field as it is read. Every field that remains at
+the end is reported as lost, with its line number, so even a field that raftchaos does not know is never dropped
+silently. See DESIGN.md.
 """
 
 from __future__ import annotations
@@ -20,9 +22,9 @@ from raftchaos.model.problems import WHOLE, Path, Problem, invalid, path_text, s
 from raftchaos.model.violations import InvalidSyntax
 
 _VALUES: Final = 50_000
-"""Of one file, aliases written out: a few lines of them can stand for billions."""
+"""The most values in one file after its aliases are expanded. A few lines of aliases can expand to billions."""
 _CHARACTERS: Final = 16 * limits.DOCUMENT
-"""Of all these values together."""
+"""The most characters in all values of one file, after its aliases are expanded."""
 
 _FLAGS: Final = {"true": True, "false": False}
 T = TypeVar("T")
@@ -32,7 +34,7 @@ _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """What became of a field of a foreign document."""
+    """A note about how a field of a source document was translated, with the field's location."""
 
     file: str
     line: int
@@ -45,52 +47,55 @@ class Remark:
 
 @dataclass(slots=True)
 class Remarks:
-    """What could not be carried over, what was decided for the reader, and what never matters: each once."""
+    """The remarks of an import by category. Each dictionary serves as an ordered set."""
 
     lost: dict[Remark, None] = field(default_factory=dict)
+    """Fields that could not be carried over."""
     decided: dict[Remark, None] = field(default_factory=dict)
+    """Fields that were approximated, and that the user should check."""
     ignored: dict[Remark, None] = field(default_factory=dict)
+    """Fields that do not affect the experiment."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a document is, and where remarks about it go."""
+    """The YAML tree of a source document, which locates fields by path and records remarks about them."""
 
     file: str
     node: yaml.Node
     remarks: Remarks
     _found: dict[yaml.Node, dict[str | int, yaml.Node]] = field(default_factory=dict)
-    """What is in a node, once it was looked for: a long list may have a remark for each item."""
+    """The children of each visited node. The cache matters because every item of a long list may get a remark."""
 
     def lost(self, path: Path, text: str) -> None:
-        """The value at this path could not be carried over."""
+        """Record that the value at `path` could not be carried over."""
         self.remarks.lost.setdefault(self._remark(path, text))
 
     def named(self, name: str) -> Path:
-        """The path of the first mapping with this name; that of the document if there is none."""
-        left: list[tuple[Path, yaml.Node]] = [((), self.node)]
-        while left:
-            path, node = left.pop()
+        """Return the path of the first mapping whose `name` field matches, or the root path if there is none."""
+        stack: list[tuple[Path, yaml.Node]] = [((), self.node)]
+        while stack:
+            path, node = stack.pop()
             if path[-1:] == ("name",) and node.value == name:
                 return path[:-1]
-            left += reversed([((*path, part), inner) for part, inner in _inside(node)])
+            stack += reversed([((*path, key), child) for key, child in _inside(node)])
         return ()
 
     def decided(self, path: Path, text: str) -> None:
-        """Something was decided about the value at this path."""
+        """Record a decision about the value at `path` that the user should check."""
         self.remarks.decided.setdefault(self._remark(path, text))
 
     def ignored(self, path: Path, text: str) -> None:
-        """The value at this path never matters."""
+        """Record that the value at `path` does not affect the experiment."""
         self.remarks.ignored.setdefault(self._remark(path, text))
 
     def at(self, path: Path) -> yaml.Node:
-        """The node at this path, or the last one on the way there."""
+        """Return the YAML node at `path`, or the deepest node along the path that exists."""
         node = self.node
-        for part in path:
+        for key in path:
             if node not in self._found:
                 self._found[node] = dict(_inside(node))
-            node = self._found[node].get(part, node)
+            node = self._found[node].get(key, node)
         return node
 
     def _remark(self, path: Path, text: str) -> Remark:
@@ -98,11 +103,16 @@ class Place:
 
 
 class Part:
-    """A mapping in a foreign document. Each field is taken once, by whoever knows what it means."""
+    """A mapping in a source document whose fields are consumed as a translator reads them.
 
-    def __init__(self, data: object, path: Path, place: Place) -> None:
+    The typed readers (`text`, `number`, `seconds` and so on) accept several alternative field names and consume the
+    first that has a value. They report a value of the wrong type as lost and treat it as absent. `finish` reports the
+    fields that were never consumed.
+    """
+
+    def __init__(self, data: object, path: Path, context: Place) -> None:
         self.path = path
-        self._place = place
+        self._place = context
         self._all = dict(data) if isinstance(data, Mapping) else {}
         self._left = dict(self._all)
         self._inner: list[Part] = []
@@ -112,146 +122,167 @@ class Part:
 
     @property
     def names(self) -> list[str]:
-        """Of the fields that are left."""
+        """The names of the fields that have not been consumed."""
         return list(self._left)
 
     def peek(self, name: str) -> Any:
-        """The value of a field, which is still to be taken."""
+        """Return the value of a field without consuming it."""
         return self._left.get(name)
 
     def take(self, *names: str) -> Any:
-        """The value of the first of these fields that has one, else None. Others that differ from it are left."""
+        """Consume and return the first non-empty field among `names`, or return None.
+
+        Alternative fields that are empty or have the same value are consumed too. Those with a different value remain.
+        """
         value = next((self._left[name] for name in names if name in self), None)
         for name in [name for name in names if name not in self or self._left[name] == value]:
             self._left.pop(name, None)
         return value
 
-    def _read(self, names: tuple[str, ...], read: Callable[[Any], T | None], expected: str) -> T | None:
-        """Takes a field; a value that cannot be read is reported."""
+    def _read(self, names: tuple[str, ...], parse: Callable[[Any], T | None], expected: str) -> T | None:
+        """Consume a field and parse it. If `parse` returns None, report the field as lost."""
         name = next((name for name in names if name in self), "")
         value = self.take(*names)
-        found = None if value is None else read(value)
-        if found is None and value is not None:
+        parsed = None if value is None else parse(value)
+        if parsed is None and value is not None:
             self._place.lost((*self.path, name), f"found {shown(value)}, expected {expected}")
-        return found
+        return parsed
 
     def text(self, *names: str, default: str = "") -> str:
-        """The same as text; numbers are often written without quotes, or with them where others have none."""
+        """Consume a field as text. Numbers and booleans are converted, because authors often omit the quotes."""
         return self._read(names, _text, "text") or default
 
     def texts(self, *names: str) -> list[str]:
-        """A list of texts, also if only one stands there, or several with commas."""
+        """Consume a field as a list of strings. A single value or a comma-separated string is accepted too."""
         return self._read(names, _texts, "a list of texts") or []
 
     def number(self, *names: str) -> float | None:
-        """A number, also as text or with a percent sign."""
+        """Consume a field as a number, which may be quoted or have a percent sign."""
         return self._read(names, percentage, "a number")
 
     def seconds(self, *names: str) -> float | None:
-        """A time in seconds, written as 90, 1m30s or 500ms."""
+        """Consume a duration such as `90`, `1m30s` or `500ms`, and return it in seconds."""
         return self._read(names, seconds, "a time such as 30s")
 
     def size(self, *names: str) -> int | None:
-        """Bytes, as dd counts them: 1KB are 1000, 1K and 1KiB are 1024."""
+        """Consume a size and return it in bytes. As in dd(1), `1KB` is 1000 bytes, and `1K` and `1KiB` are 1024."""
         return self._read(
             names, lambda value: size(value, binary=not str(value).lower().endswith("b")), "a size such as 256MB"
         )
 
     def flag(self, *names: str, default: bool = False) -> bool:
-        """True or false, also as text."""
-        found = self._read(names, lambda value: _FLAGS.get(str(value).lower()), "true or false")
-        return default if found is None else found
+        """Consume a field as a boolean, which may be quoted."""
+        parsed = self._read(names, lambda value: _FLAGS.get(str(value).lower()), "true or false")
+        return default if parsed is None else parsed
 
-    def choice(self, name: str, words: Collection[str], default: str = "") -> str:
-        """One of these words, in any case of letters; else the default."""
-        known = {word.lower(): word for word in words}
-        return self._read((name,), lambda value: known.get(str(value).lower()), " or ".join(words)) or default
+    def choice(self, name: str, options: Collection[str], default: str = "") -> str:
+        """Consume a field that must be one of `options`, ignoring case. Return that option, or else `default`."""
+        by_lowercase = {option.lower(): option for option in options}
+        return self._read((name,), lambda value: by_lowercase.get(str(value).lower()), " or ".join(options)) or default
 
     def only(self, name: str, *values: object, otherwise: str) -> None:
-        """Takes a field that has one of these values, which say what is done here anyway; any other is lost."""
+        """Consume a field silently if it has one of `values`, which describe what raftchaos does anyway.
+
+        Any other value is reported as lost, with the message `otherwise`.
+        """
         if _plain(self.peek(name)) in map(_plain, values):
             self.take(name)
         self.lose(otherwise, name)
 
     def mapping(self, *names: str) -> dict[str, Any]:
-        """A mapping that is carried over whole, such as headers."""
+        """Consume a mapping that is carried over as a whole, such as HTTP headers."""
         return self._read(names, lambda value: dict(value) if isinstance(value, Mapping) else None, "a mapping") or {}
 
     def part(self, name: str) -> Part:
-        """The mapping in a field, empty if there is none."""
+        """Consume a field and return its mapping as a child node, which is empty if the field is absent."""
         return self._part(self.take(name), (*self.path, name))
 
     def parts(self, *names: str) -> list[Part]:
-        """The mappings of a list."""
+        """Consume a list of mappings and return a child node for each."""
         name = next((name for name in names if name in self), "")
         items = self._read(names, lambda value: value if isinstance(value, list) else None, "a list") or []
         path = (*self.path, name) if name else self.path
         return [self._part(item, (*path, index)) for index, item in enumerate(items)]
 
-    def fill(self, change: Callable[[str], str]) -> None:
-        """Replace every text in the remaining fields with the result of `change`."""
-        self._left = _each_text(self._left, change)
+    def fill(self, transform: Callable[[str], str]) -> None:
+        """Replace every string in the remaining fields with the result of `transform`."""
+        self._left = _each_text(self._left, transform)
 
     def _part(self, data: object, path: Path) -> Part:
-        part = Part(data, path, self._place)
+        child = Part(data, path, self._place)
         if not isinstance(data, Mapping) and data is not None:
-            part.lose(f"found {shown(data)}, expected a mapping")
-        self._inner.append(part)
-        return part
+            child.lose(f"found {shown(data)}, expected a mapping")
+        self._inner.append(child)
+        return child
 
     def again(self) -> Part:
-        """The same with all its fields, for one of several uses. They are no longer this part's to report."""
+        """Return a copy with all original fields, for a mapping that is translated more than once.
+
+        From then on the copies report unconsumed fields, and this node does not.
+        """
         self._left.clear()
         return self._part(self._all, self.path)
 
     def put(self, name: str, value: object) -> None:
-        """Sets a field that follows from others."""
+        """Set a field whose value is derived from other fields."""
         self._left[name] = value
 
     def lose(self, text: str, *names: str) -> None:
-        """Reports that those of these fields that have a value, or all that is here, could not be carried over."""
+        """Consume the named fields and report the non-empty ones as lost. Without names, report the whole node."""
         self._report(self._place.lost, text, names)
 
     def approximate(self, text: str, *names: str) -> None:
-        """The same for what has a near equivalent, or no effect there either: the reader should check it."""
+        """Consume fields like `report_lost`, but only ask the user to check them.
+
+        This is for fields that have a close equivalent, or that have no effect in the other tool either.
+        """
         self._report(self._place.decided, text, names)
 
-    def _report(self, tell: Callable[[Path, str], None], text: str, names: tuple[str, ...]) -> None:
+    def _report(self, report: Callable[[Path, str], None], text: str, names: tuple[str, ...]) -> None:
         for name in [name for name in names if name in self]:
             del self._left[name]
-            tell((*self.path, name), text)
+            report((*self.path, name), text)
         if not names:
             self._left.clear()
             self._inner.clear()
-            tell(self.path, text)
+            report(self.path, text)
 
     def leave_out(self, text: str, about: str = "") -> None:
-        """Tells that a part of what is here could not be carried over; `about`: the name that it has."""
+        """Report that some aspect of this node could not be carried over, without consuming a field.
+
+        Args:
+            about: The `name` of a mapping anywhere in the document. If it exists, the remark points to it.
+        """
         self._place.lost((about and self._place.named(about)) or self.path, text)
 
     def decide(self, text: str, *names: str) -> None:
-        """Tells something that the reader should know, or decide otherwise."""
+        """Report a decision that the user should check, at the first of `names`, without consuming a field."""
         self._place.decided((*self.path, *names[:1]), text)
 
-    def ignore(self, *rows: NeverMatters) -> None:
-        """Leaves out the fields that these rows of the table name."""
-        for row in rows:
-            if names := tuple(self.names if ALL in row.names else row.names):
-                self._report(self._place.ignored, row.reason, names)
+    def ignore(self, *rules: NeverMatters) -> None:
+        """Consume the fields that `rules` name, and record them as ignored."""
+        for rule in rules:
+            if names := tuple(self.names if ALL in rule.names else rule.names):
+                self._report(self._place.ignored, rule.reason, names)
 
     def finish(self) -> None:
-        """Reports as lost what nobody took, here and in all parts of it."""
+        """Report every unconsumed field of this node and its descendants as lost."""
         for name in self.names:
             self.lose("there is no such thing here", name)
-        for part in self._inner:
-            part.finish()
+        for child in self._inner:
+            child.finish()
         self._inner.clear()
 
 
 def read(text: str, file: str, remarks: Remarks) -> list[Part]:
-    """The documents of a text, JSON or YAML. Raises InvalidDocument."""
+    """Parse JSON or YAML text and return the root node of each document.
+
+    Raises:
+        InvalidDocument: The text is malformed, too deeply nested or too large.
+    """
     if text.lstrip()[:1] in ("{", "["):
-        text = text.replace("\t", " ")  # JSON may be indented with tabs, YAML not; within texts it has none
+        # JSON may be indented with tabs, but YAML may not. JSON strings cannot contain literal tabs.
+        text = text.replace("\t", " ")
     documents: list[Part] = []
     budget = _Budget(file)
     try:
@@ -268,28 +299,31 @@ def read(text: str, file: str, remarks: Remarks) -> list[Part]:
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         line = mark.line + 1 if mark is not None else 1
-        what = getattr(error, "problem", None) or str(error).splitlines()[0]
+        reason = getattr(error, "problem", None) or str(error).splitlines()[0]
         raise invalid(
-            [Problem(file, WHOLE, line, f"neither YAML nor JSON ({what})", InvalidSyntax("an experiment"))]
+            [Problem(file, WHOLE, line, f"neither YAML nor JSON ({reason})", InvalidSyntax("an experiment"))]
         ) from None
-    except ValueError as error:  # a date such as 2026-13-45, a number with thousands of digits
+    except ValueError as error:  # For example, the date 2026-13-45, or a number with thousands of digits.
         raise invalid([Problem(file, WHOLE, 1, str(error)[:200], InvalidSyntax("an experiment"))]) from None
     return documents
 
 
-def _documents(data: object, place: Place) -> Iterator[Part]:
-    """A document, or those of a list, as `kubectl get -o yaml` writes them."""
+def _documents(data: object, context: Place) -> Iterator[Part]:
+    """Yield the root node of a document, or each item of a `List` as `kubectl get -o yaml` writes it.
+
+    A top-level sequence is wrapped in a mapping, under the empty key.
+    """
     if isinstance(data, Mapping) and data.get("kind") == "List" and isinstance(data.get("items"), list):
-        yield from (Part(item, ("items", index), place) for index, item in enumerate(data["items"]))
+        yield from (Part(item, ("items", index), context) for index, item in enumerate(data["items"]))
     elif isinstance(data, list):
-        yield Part({"": data}, (), place)
+        yield Part({"": data}, (), context)
     else:
-        yield Part(data, (), place)
+        yield Part(data, (), context)
 
 
 @dataclass(slots=True)
 class _Budget:
-    """Keeps a small file from becoming huge data."""
+    """A limit on nesting and alias expansion, which defends against "billion laughs" documents."""
 
     file: str
     values: int = 0
@@ -298,12 +332,15 @@ class _Budget:
     def check_depth(self, text: str) -> None:
         depth = 0
         for event in yaml.parse(text, Loader=_LOADER):
-            depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+            if isinstance(event, yaml.CollectionStartEvent):
+                depth += 1
+            elif isinstance(event, yaml.CollectionEndEvent):
+                depth -= 1
             if depth > limits.DOCUMENT_DEPTH:
                 self._refuse(f"more than {limits.DOCUMENT_DEPTH} levels", 1)
 
     def plain(self, value: object, depth: int = 0) -> Any:
-        """The same data with texts as names, aliases written out, and dates as texts."""
+        """Return a copy of `value` with aliases expanded and with keys, dates and bytes converted to strings."""
         self.values += 1
         if self.values > _VALUES or depth > limits.DOCUMENT_DEPTH:
             self._refuse(f"more than {_VALUES:,} values, or {limits.DOCUMENT_DEPTH} levels, with its aliases", 1)
@@ -311,15 +348,15 @@ class _Budget:
         if self.characters > _CHARACTERS:
             self._refuse(f"more than {_CHARACTERS:,} characters, with its aliases", 1)
         if isinstance(value, Mapping):
-            return {self.plain(_name(key)): self.plain(inner, depth + 1) for key, inner in value.items()}
+            return {self.plain(_name(key)): self.plain(child, depth + 1) for key, child in value.items()}
         if isinstance(value, list | tuple | set):
-            return [self.plain(inner, depth + 1) for inner in value]
+            return [self.plain(child, depth + 1) for child in value]
         if isinstance(value, datetime.date):
             return value.isoformat()
         return value.decode(errors="replace") if isinstance(value, bytes) else value
 
-    def _refuse(self, found: str, line: int) -> None:
-        raise invalid([Problem(self.file, WHOLE, line, found, InvalidSyntax("an experiment"))])
+    def _refuse(self, description: str, line: int) -> None:
+        raise invalid([Problem(self.file, WHOLE, line, description, InvalidSyntax("an experiment"))])
 
 
 def _text(value: object) -> str | None:
@@ -331,21 +368,21 @@ def _text(value: object) -> str | None:
 def _texts(value: object) -> list[str] | None:
     if isinstance(value, str):
         return [word.strip() for word in value.split(",") if word.strip()]
-    found = [_text(item) for item in (value if isinstance(value, list) else [value])]
-    return None if None in found else [text for text in found if text]
+    strings = [_text(item) for item in (value if isinstance(value, list) else [value])]
+    return None if None in strings else [text for text in strings if text]
 
 
 def _plain(value: object) -> str:
-    """A value as it is compared: `"0"` is 0, `"True"` is true."""
+    """Return a normalized form of `value`, in which `"0"` equals `0` and `"True"` equals `true`."""
     return str(value if number(value) is None else number(value)).lower()
 
 
-def _each_text(value: Any, change: Callable[[str], str]) -> Any:
+def _each_text(value: Any, transform: Callable[[str], str]) -> Any:
     if isinstance(value, Mapping):
-        return {name: _each_text(inner, change) for name, inner in value.items()}
+        return {name: _each_text(child, transform) for name, child in value.items()}
     if isinstance(value, list):
-        return [_each_text(inner, change) for inner in value]
-    return change(value) if isinstance(value, str) else value
+        return [_each_text(child, transform) for child in value]
+    return transform(value) if isinstance(value, str) else value
 
 
 def _name(key: object) -> str:
@@ -353,7 +390,7 @@ def _name(key: object) -> str:
 
 
 def _inside(node: yaml.Node) -> list[tuple[str | int, yaml.Node]]:
-    """The fields or items of a node, each with its name or index."""
+    """Return the children of a YAML node, each with its key or index."""
     if isinstance(node, yaml.SequenceNode):
         return list(enumerate(node.value))
     pairs = node.value if isinstance(node, yaml.MappingNode) else []

@@ -27,18 +27,22 @@ def request(action: Part) -> dict[str, Any]:
     elif body:
         parameters["body"] = body
         if isinstance(body, Mapping) and _JSON_TYPE not in (headers.get(name) for name in _TYPE_NAMES):
-            parameters["body"] = urlencode(body, doseq=True)  # a form, unless it says that it is JSON
+            # The body is a form unless it is declared as JSON.
+            parameters["body"] = urlencode(body, doseq=True)
             headers.setdefault("Content-Type", _FORM_TYPE)
     if headers:
         parameters["headers"] = headers
-    found: dict[str, Any] = {"type": "http", "parameters": parameters}
+    hook: dict[str, Any] = {"type": "http", "parameters": parameters}
     if seconds := action.seconds("timeout"):
-        found["timeoutSeconds"] = seconds
-    return found
+        hook["timeoutSeconds"] = seconds
+    return hook
 
 
-def statuses(right: Callable[[int], object]) -> list[int | str]:
-    """The statuses that are right; a whole hundred of them is 2xx, as lists are short."""
-    codes = [code for code in range(100, 600) if right(code)]
-    hundreds = [first for first in range(1, 6) if set(range(100 * first, 100 * first + 100)) <= set(codes)]
-    return [*(f"{first}xx" for first in hundreds), *(code for code in codes if code // 100 not in hundreds)]
+def statuses(is_expected: Callable[[int], object]) -> list[int | str]:
+    """Return the HTTP statuses that satisfy a predicate. A complete class is abbreviated, as in `2xx`."""
+    codes = [code for code in range(100, 600) if is_expected(code)]
+    complete_classes = [digit for digit in range(1, 6) if set(range(100 * digit, 100 * digit + 100)) <= set(codes)]
+    return [
+        *(f"{digit}xx" for digit in complete_classes),
+        *(code for code in codes if code // 100 not in complete_classes),
+    ]

@@ -1,4 +1,4 @@
-"""Which tool a document belongs to, and who translates it."""
+"""The entry point of the importers, which recognizes the tool behind each document and runs its translator."""
 
 from __future__ import annotations
 
@@ -22,20 +22,28 @@ _CHAOS_MESH: Final[dict[str, Translate]] = {
     "StatusCheck": chaos_mesh.status_check_alone,
 }
 _KNOWN: Final = "an experiment of Chaos Mesh or mockforge.io, or a configuration of toxiproxy"
+_MAX_FIELDS_IN_ERROR: Final = 8
 
 
 @dataclass(slots=True)
 class Imported:
-    """Our documents, and what became of the rest."""
+    """The translated documents, and the remarks about everything that was not translated exactly."""
 
     documents: list[dict[str, Any]] = field(default_factory=list)
     remarks: Remarks = field(default_factory=Remarks)
 
 
 def import_text(text: str, file: str) -> Imported:
-    """The documents of a file of another tool as ours. Raises InvalidDocument if it holds none that is known."""
-    found = Imported()
-    sources = read(text, file, found.remarks)
+    """Translate the contents of another tool's file into raftchaos documents.
+
+    Args:
+        file: The file name to show in remarks and errors. The file is not opened.
+
+    Raises:
+        InvalidDocument: The text cannot be parsed, or contains no document in a supported format.
+    """
+    imported = Imported()
+    sources = read(text, file, imported.remarks)
     translators = [(source, _translator(source)) for source in sources]
     if not any(translate for _, translate in translators):
         for source in sources:
@@ -43,19 +51,23 @@ def import_text(text: str, file: str) -> Imported:
                 violation = UnsupportedFormat(f"{_KNOWN}; {migration_advice(tool)}")
                 raise invalid([Problem(file, WHOLE, 1, f"a document for {tool}", violation)])
         kind = sources[0].peek("kind") if sources else None
-        said = f"the kind {kind}" if isinstance(kind, str) else ", ".join((sources[0].names if sources else [])[:8])
-        raise invalid([Problem(file, WHOLE, 1, f"a document with {said or 'nothing'}", InvalidValue(_KNOWN))])
+        if isinstance(kind, str):
+            contents = f"the kind {kind}"
+        else:
+            field_names = sources[0].names if sources else []
+            contents = ", ".join(field_names[:_MAX_FIELDS_IN_ERROR])
+        raise invalid([Problem(file, WHOLE, 1, f"a document with {contents or 'nothing'}", InvalidValue(_KNOWN))])
     for source, translate in translators:
         if tool := _unsupported_tool(source):
             source.lose(migration_advice(tool))
         elif translate is None:
             source.lose(f"{source.text('kind') or 'this document'} is no experiment")
         else:
-            found.documents += translate(source)
-        source.take("kind")  # it has chosen the translator
+            imported.documents += translate(source)
+        source.take("kind")  # The kind was used to select the translator.
         source.ignore(NeverMatters.RESOURCE)
         source.finish()
-    return found
+    return imported
 
 
 def _unsupported_tool(source: Part) -> str | None:
@@ -63,6 +75,7 @@ def _unsupported_tool(source: Part) -> str | None:
 
 
 def _translator(source: Part) -> Translate | None:
+    """Return the translator for a document, or None if its format is not supported."""
     if _unsupported_tool(source):
         return None
     version = source.text("apiVersion")

@@ -1,4 +1,8 @@
-"""What a mock server of mockforge.io does to requests, as faults of a proxy."""
+"""The translator for the chaos orchestrations of mockforge.io.
+
+A step of an orchestration either names a scenario and gives its parameters, or contains the chaos configuration of a
+mock server. Such a configuration describes what the server does to requests, and becomes proxy faults.
+"""
 
 from __future__ import annotations
 
@@ -13,75 +17,89 @@ _OFF: Final = "switched off, there and here"
 
 
 def configured(config: Part) -> list[Fault]:
-    """The faults of a whole configuration; none if it is switched off."""
+    """Return the faults for a mock server's chaos configuration, or none if it is disabled."""
     if not config.flag("enabled", default=True):
         config.approximate(_OFF)
         return []
     for name in ("circuit_breaker", "bulkhead"):
         if name in config:
             config.lose("this protects their server; `assertions` check whether a circuit breaker of yours opens", name)
-    found: list[Fault] = []
-    for name, make in _SECTIONS.items():
+    faults: list[Fault] = []
+    for name, translate_section in _SECTIONS.items():
         section = config.part(name)
         if not section.flag("enabled", default=True):
             section.approximate(_OFF)
         elif section.names:
-            found += make(section)
-    return found
+            faults += translate_section(section)
+    return faults
 
 
-def _latency(said: Part) -> list[Fault]:
-    bounds = [found for one in said.texts("random_delay_range_ms") if (found := number(one)) is not None]
-    low, high = bounds if len(bounds) == 2 else [said.number("fixed_delay_ms") or 0] * 2
-    jitter = (high - low) / 2 or low * (said.number("jitter_percent") or 0) / 100
-    said.approximate("the range says the delay", "jitter_percent", "fixed_delay_ms")
+def _latency(section: Part) -> list[Fault]:
+    bounds = [bound for text in section.texts("random_delay_range_ms") if (bound := number(text)) is not None]
+    low, high = bounds if len(bounds) == 2 else [section.number("fixed_delay_ms") or 0] * 2
+    jitter = (high - low) / 2 or low * (section.number("jitter_percent") or 0) / 100
+    section.approximate("the range says the delay", "jitter_percent", "fixed_delay_ms")
     parameters = {"latencyMs": whole((low + high) / 2), "jitterMs": whole(jitter)}
-    return [("latency", {**parameters, **_share(said, "probability", 1)})]
+    return [("latency", {**parameters, **_share(section, "probability", 1)})]
 
 
-def _errors(said: Part) -> list[Fault]:
-    others = any(said.peek(flag) is True for flag in ("connection_errors", "timeout_errors", "partial_responses"))
-    found: list[Fault] = []
-    if "http_errors" in said or "http_error_probability" in said or not others:
-        codes = said.take("http_errors") or [500, 502, 503, 504]
-        found.append(("http_error", {"statusCodes": codes, **_share(said, "http_error_probability", 0.1)}))
-    late = {"statusCode": 504, "delayMs": said.number("timeout_ms") or 5000}
-    for flag, type_, parameters, share in (
+def _errors(section: Part) -> list[Fault]:
+    has_other_faults = any(
+        section.peek(flag) is True for flag in ("connection_errors", "timeout_errors", "partial_responses")
+    )
+    faults: list[Fault] = []
+    if "http_errors" in section or "http_error_probability" in section or not has_other_faults:
+        codes = section.take("http_errors") or [500, 502, 503, 504]
+        faults.append(("http_error", {"statusCodes": codes, **_share(section, "http_error_probability", 0.1)}))
+    timeout_parameters = {"statusCode": 504, "delayMs": section.number("timeout_ms") or 5000}
+    for flag, type_, parameters, probability_field in (
         ("connection_errors", "reset_peer", {}, "connection_error_probability"),
-        ("timeout_errors", "http_error", late, "timeout_probability"),
+        ("timeout_errors", "http_error", timeout_parameters, "timeout_probability"),
         ("partial_responses", "http_modify", {"keepBytes": 1}, "partial_response_probability"),
     ):
-        probability = _share(said, share, 0.05)
-        if said.flag(flag):
-            found.append((type_, {**parameters, **probability}))
-    return found
+        probability = _share(section, probability_field, 0.05)
+        if section.flag(flag):
+            faults.append((type_, {**parameters, **probability}))
+    return faults
 
 
-def _limited(said: Part) -> list[Fault]:
-    limit = {"requestsPerSecond": said.number("requests_per_second") or 100, "burst": said.number("burst_size") or 10}
-    single = said.flag("per_ip")
-    route = said.flag("per_endpoint")
-    if single and route:
-        said.leave_out("the limit is for each client, not also for each endpoint")
-    return [("rate_limit", {**limit, "per": "clientAddress" if single else "route" if route else "proxy"})]
+def _limited(section: Part) -> list[Fault]:
+    limit = {
+        "requestsPerSecond": section.number("requests_per_second") or 100,
+        "burst": section.number("burst_size") or 10,
+    }
+    per_client = section.flag("per_ip")
+    per_route = section.flag("per_endpoint")
+    if per_client and per_route:
+        section.leave_out("the limit is for each client, not also for each endpoint")
+    if per_client:
+        scope = "clientAddress"
+    elif per_route:
+        scope = "route"
+    else:
+        scope = "proxy"
+    return [("rate_limit", {**limit, "per": scope})]
 
 
-def _shaped(said: Part) -> list[Fault]:
-    found: list[Fault] = []
-    if lost := said.number("packet_loss_percent"):
-        found.append(("http_abort", {"probability": lost / 100}))
-        said.decide("this share of the requests is aborted: what a proxy relays has no packets", "packet_loss_percent")
-    if much := said.number("bandwidth_limit_bps"):  # bytes
-        found.append(("bandwidth", {"kilobytesPerSecond": whole(much / 1000), "sharedBy": "proxy"}))
-    if most := said.number("max_connections"):
-        found.append(("connection_limit", {"maxConnections": most}))
-    return found
+def _shaped(section: Part) -> list[Fault]:
+    faults: list[Fault] = []
+    if loss_percent := section.number("packet_loss_percent"):
+        faults.append(("http_abort", {"probability": loss_percent / 100}))
+        section.decide(
+            "this share of the requests is aborted: what a proxy relays has no packets", "packet_loss_percent"
+        )
+    if bytes_per_second := section.number("bandwidth_limit_bps"):
+        faults.append(("bandwidth", {"kilobytesPerSecond": whole(bytes_per_second / 1000), "sharedBy": "proxy"}))
+    if max_connections := section.number("max_connections"):
+        faults.append(("connection_limit", {"maxConnections": max_connections}))
+    return faults
 
 
-def _share(said: Part, name: str, default: float) -> dict[str, float]:
-    share = said.number(name)
-    share = default if share is None else share
-    return {} if share == 1 else {"probability": share}
+def _share(section: Part, name: str, default: float) -> dict[str, float]:
+    """Consume a probability and return it as a fault parameter, which is omitted if it is 1."""
+    probability = section.number(name)
+    probability = default if probability is None else probability
+    return {} if probability == 1 else {"probability": probability}
 
 
 _SECTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
@@ -114,4 +132,4 @@ KNOWN: Final[dict[str, dict[str, Any]]] = {
     "peaktraffic": {"rate_limit": {"requests_per_second": 50, "burst_size": 10, "per_endpoint": True}},
     "slowbackend": {"latency": {"fixed_delay_ms": 2000, "jitter_percent": 10}},
 }
-"""What the scenarios that it brings along do, by the letters of their names."""
+"""The configurations of mockforge.io's built-in scenarios, keyed by the lowercase letters of their names."""

@@ -1,6 +1,7 @@
-"""The table of the fields of other tools that say nothing about what is broken, where, how long, or how it is judged.
+"""The fields of other tools that importers may ignore.
 
-A translator can leave a field out without a remark only by a row of this table.
+These fields do not affect which fault is injected, where, for how long, or how the result is evaluated. A translator
+can skip a field without a warning only if it is listed here.
 """
 
 from __future__ import annotations
@@ -9,11 +10,11 @@ from enum import Enum
 from typing import Final
 
 ALL: Final = "*"
-"""In the place of names: every field that was not taken."""
+"""A wildcard for every field that has not been consumed."""
 
 
 class NeverMatters(Enum):
-    """Each row is a reason, and the names of the fields, separated by spaces."""
+    """A group of ignorable fields. Each value is the reason and the space-separated field names."""
 
     DESCRIPTION = "describes it for people", "title description tags version contributions extensions"
     LABEL = "only a name", "name"

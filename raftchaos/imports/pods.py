@@ -1,4 +1,8 @@
-"""Pods of Kubernetes as other tools select them."""
+"""Translation of Kubernetes metadata and pod selectors into the step fields that select targets.
+
+A *placement* is a mapping of such fields, for example `{"targetPods": ...}`. A *quantity* says how many of the matching
+pods are affected: `{"count": n}`, `{"percent": p}`, or an empty mapping for one pod.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +15,13 @@ from raftchaos.imports.foreign import Part
 from raftchaos.imports.never_matters import NeverMatters
 
 NOBODY: Final = {"app": "set-the-label"}
-"""Selects no pods: whoever selects by other means gets no fault, not one on every pod."""
+"""A selector that matches no pod. It replaces an untranslatable selector, so that the fault cannot hit every pod."""
 
 _LABEL: Final = re.compile(r"([\w./-]+)\s*(?:\s+in\s*\(([^)]*)\)|==?\s*([^\s,=]+))")
-"""One of a selector as text: app=shop, app == shop, app in (shop, cart)."""
+"""One requirement of a label selector: `app=shop`, `app == shop` or `app in (shop, cart)`."""
 
 _NODE: Final = "kubernetes.io/hostname"
-"""The label that every node of Kubernetes has."""
+"""The label that holds the name of a Kubernetes node."""
 
 
 def named(source: Part, default: str) -> tuple[str, str]:
@@ -25,109 +29,123 @@ def named(source: Part, default: str) -> tuple[str, str]:
     metadata = source.part("metadata")
     name = metadata.text("name", "generateName", default=default)
     namespace = metadata.text("namespace")
-    notes = metadata.part("annotations")
-    notes.only(
+    annotations = metadata.part("annotations")
+    annotations.only(
         "experiment.chaos-mesh.org/pause", False, otherwise="it is paused there; here it runs when it is submitted"
     )
-    notes.ignore(NeverMatters.METADATA)
+    annotations.ignore(NeverMatters.METADATA)
     metadata.ignore(NeverMatters.METADATA)
     return name, namespace or "default"
 
 
-def selected(part: Part, labels: object, spaces: str | list[str], **how_many: int) -> dict[str, Any]:
-    """The fields of a step for pods with these labels, a mapping or text such as `app=shop,tier=web`. Without labels
-    they select nothing. Of several namespaces, or values of a label, a share of the pods is taken of each, but a number
-    of them only of the first."""
+def selected(source: Part, labels: object, namespaces: str | list[str], **quantity: int) -> dict[str, Any]:
+    """Return the placement for the pods that have `labels`. Without labels, it selects no pod.
+
+    If there are several namespaces or label values, a percentage applies to each of them. A count applies only to the
+    first, and the others are reported as lost.
+
+    Args:
+        labels: A mapping, or a selector such as `app=shop,tier=web`.
+    """
     selector = labels_of(labels) or dict(NOBODY)
-    found: dict[str, Any] = {"namespace": spaces or "default", "selector": selector, **how_many}
-    for values, name in ((found, "namespace"), *((selector, name) for name in selector)):
-        if isinstance(values[name], list) and "percent" not in how_many:
-            first, *others = values[name]
-            values[name] = first
+    target_pods: dict[str, Any] = {"namespace": namespaces or "default", "selector": selector, **quantity}
+    for fields, name in ((target_pods, "namespace"), *((selector, name) for name in selector)):
+        if isinstance(fields[name], list) and "percent" not in quantity:
+            first, *others = fields[name]
+            fields[name] = first
             if others:
-                part.leave_out(f"only pods with {name}={first}; a step of its own can do the same to {others[0]}")
-    return {"targetPods": found}
+                source.leave_out(f"only pods with {name}={first}; a step of its own can do the same to {others[0]}")
+    return {"targetPods": target_pods}
 
 
-def labels_of(said: object) -> dict[str, Any]:
-    """Labels by name; the value is a list if it may be one of several, as in `app in (shop, cart)`. None if there is
-    more to it than that."""
-    if isinstance(said, Mapping):
+def labels_of(selector: object) -> dict[str, Any]:
+    """Parse a mapping or a selector string into labels. `app in (shop, cart)` yields a list of values.
+
+    The result is empty if the selector has any other kind of requirement.
+    """
+    if isinstance(selector, Mapping):
         return {
             str(name): (value or NOBODY["app"]) if isinstance(value, list) else str(value)
-            for name, value in said.items()
+            for name, value in selector.items()
         }
-    found: dict[str, Any] = {}
-    text = str(said or "")
+    labels: dict[str, Any] = {}
+    text = str(selector or "")
     if _LABEL.sub("", text).strip(" ,"):
-        return {}  # without `app!=shop`, the rest would select more pods
-    for name, choice, value in _LABEL.findall(text):
-        values = [word.strip() for word in choice.split(",")]
-        found[name] = (values if values[1:] else values[0]) if choice else value
-    return found
+        return {}  # Dropping a requirement such as `app!=shop` would select more pods.
+    for name, alternatives, value in _LABEL.findall(text):
+        if alternatives:
+            values = [word.strip() for word in alternatives.split(",")]
+            labels[name] = values if len(values) > 1 else values[0]
+        else:
+            labels[name] = value
+    return labels
 
 
 def chosen(spec: Part, namespace: str) -> dict[str, Any]:
-    """The fields of a step for a resource of Chaos Mesh, by its selector, mode and value."""
+    """Consume the `selector`, `mode` and `value` of a Chaos Mesh resource, and return its placement."""
     selector = spec.part("selector")
-    if "labelSelectors" in spec:  # one step too far to the left, as often seen
+    if "labelSelectors" in spec:  # Authors often indent this field one level too little.
         selector.put("labelSelectors", spec.take("labelSelectors"))
     fields = selector.part("fieldSelectors")
     if name := fields.text("metadata.name"):
         selector.put("pods", dict.fromkeys(selector.texts("namespaces", "namespace") or [namespace], name))
     if node := fields.text("spec.nodeName"):
         selector.put("nodes", [node])
-    many = how_many(spec, "one")
+    quantity = how_many(spec, "one")
     by_name = selector.mapping("pods")
     if by_name:
-        for other in selector.names:
-            selector.approximate("the pods are named, so this selects nothing", other)
-        found = _by_name(selector, by_name, many)
+        for unused_field in selector.names:
+            selector.approximate("the pods are named, so this selects nothing", unused_field)
+        placement = _by_name(selector, by_name, quantity)
     else:
-        found = _by_labels(selector, namespace, many, complete=not fields.names)
+        placement = _by_labels(selector, namespace, quantity, complete=not fields.names)
     if names := spec.texts("containerNames"):
-        found["targetPods"]["container"] = names[0]
+        placement["targetPods"]["container"] = names[0]
         if names[1:]:
             spec.leave_out(f"only the container {names[0]}, not {', '.join(names[1:])}")
-    return found
+    return placement
 
 
-def _by_name(selector: Part, by_name: Mapping[str, object], how_many: Mapping[str, int]) -> dict[str, Any]:
-    """The fields for pods that are named, by their namespace."""
+def _by_name(selector: Part, by_name: Mapping[str, object], quantity: Mapping[str, int]) -> dict[str, Any]:
+    """Return the placement for pods that are listed by namespace and name. Only the first namespace is used."""
     (namespace, names), *others = by_name.items()
     if others:
         selector.leave_out(f"only the pods of {namespace}; a step of its own can do the same in {others[0][0]}")
-    named = [str(name) for name in (names if isinstance(names, list) else [names])]
-    if how_many == {"percent": 100} or len(named) == 1:
-        how_many = {}
-    elif not how_many:
-        how_many = {"count": 1}
-    return {"targetPods": {"namespace": str(namespace), "names": named, **how_many}}
+    pod_names = [str(name) for name in (names if isinstance(names, list) else [names])]
+    if quantity == {"percent": 100} or len(pod_names) == 1:
+        quantity = {}
+    elif not quantity:
+        quantity = {"count": 1}
+    return {"targetPods": {"namespace": str(namespace), "names": pod_names, **quantity}}
 
 
-def _by_labels(selector: Part, namespace: str, how_many: Mapping[str, int], *, complete: bool) -> dict[str, Any]:
-    """The fields for pods that are selected by their labels, and those of their nodes; not `complete`: by more."""
+def _by_labels(selector: Part, namespace: str, quantity: Mapping[str, int], *, complete: bool) -> dict[str, Any]:
+    """Return the placement for pods that are selected by their labels and by those of their nodes.
+
+    Args:
+        complete: False if the source document has further criteria that could not be translated.
+    """
     namespaces = selector.texts("namespaces", "namespace") or [namespace]
-    nodes = labels_of(selector.mapping("nodeSelectors"))
-    names = selector.texts("nodes")
-    if names:
-        nodes[_NODE] = names[0]
-    if names[1:]:
-        selector.leave_out(f"only the pods on {names[0]}; a step of its own can do the same on {names[1]}")
-    labels, only = _labels(selector)
-    found = selected(selector, labels, namespaces, **how_many)
-    if not labels and complete and only:
-        del found["targetPods"]["selector"]  # all pods of the namespace, as there
+    node_labels = labels_of(selector.mapping("nodeSelectors"))
+    node_names = selector.texts("nodes")
+    if node_names:
+        node_labels[_NODE] = node_names[0]
+    if node_names[1:]:
+        selector.leave_out(f"only the pods on {node_names[0]}; a step of its own can do the same on {node_names[1]}")
+    labels, labels_complete = _labels(selector)
+    placement = selected(selector, labels, namespaces, **quantity)
+    if not labels and complete and labels_complete:
+        del placement["targetPods"]["selector"]  # As in Chaos Mesh, this selects every pod of the namespace.
     elif not labels:
         selector.leave_out("no labels are left to select pods by: set them in `targetPods`")
-    if nodes:
-        found["targetPods"]["nodeSelector"] = nodes
-    return found
+    if node_labels:
+        placement["targetPods"]["nodeSelector"] = node_labels
+    return placement
 
 
-def how_many(spec: Part, usual: str) -> dict[str, int]:
-    """The field for the `mode` and `value` of Chaos Mesh; none for one."""
-    mode = spec.choice("mode", ("one", "all", "fixed", "fixed-percent", "random-max-percent"), usual)
+def how_many(spec: Part, default_mode: str) -> dict[str, int]:
+    """Consume the `mode` and `value` of a Chaos Mesh resource, and return the quantity."""
+    mode = spec.choice("mode", ("one", "all", "fixed", "fixed-percent", "random-max-percent"), default_mode)
     if mode in ("one", "all"):
         spec.approximate(f"the mode {mode} has no value, there or here", "value")
         return {"percent": 100} if mode == "all" else {}
@@ -137,18 +155,18 @@ def how_many(spec: Part, usual: str) -> dict[str, int]:
     return {"count": count} if mode == "fixed" else share_of(spec, count, "value")
 
 
-def share_of(part: Part, percent: float, name: str) -> dict[str, int]:
-    """The field for a percentage of pods or nodes, which was in the field `name`."""
+def share_of(source: Part, percent: float, name: str) -> dict[str, int]:
+    """Return the quantity for a percentage of pods or nodes, with a remark on the field `name` about rounding."""
     if percent < 100:
-        part.decide(f"{percent:g} % are rounded down there, and up here: this may be one more", name)
+        source.decide(f"{percent:g} % are rounded down there, and up here: this may be one more", name)
     return {"percent": int(percent)}
 
 
 def _labels(selector: Part) -> tuple[dict[str, str], bool]:
-    """The labels that select the pods, and whether nothing else did."""
-    said = selector.take("labelSelectors")
-    labels = labels_of(said)
-    complete = bool(labels or not said)
+    """Consume a selector's labels. Return them, and whether they express the whole selection."""
+    label_selectors = selector.take("labelSelectors")
+    labels = labels_of(label_selectors)
+    complete = bool(labels or not label_selectors)
     for rule in selector.parts("expressionSelectors"):
         values = rule.texts("values")
         if (operator := rule.text("operator")) == "In" and values:
@@ -161,43 +179,50 @@ def _labels(selector: Part) -> tuple[dict[str, str], bool]:
         selector.lose("pods are selected by labels and names only; this selects more", "annotationSelectors")
         complete = False
     for name in [name for name in selector.names if isinstance(selector.peek(name), str)]:
-        labels[name] = selector.text(name)  # one step too far to the left, as often seen
+        labels[name] = selector.text(name)  # Authors often indent labels one level too little.
     return labels, complete
 
 
-def on_port(faults: list[Fault], where: Mapping[str, Any]) -> list[Fault]:
-    """The same faults of HTTP, whose `port` is said with the pods."""
+def on_port(faults: list[Fault], placement: Mapping[str, Any]) -> list[Fault]:
+    """Store the `port` of HTTP faults in `placement`, and return the faults without it."""
     if faults:
-        where["targetPods"]["port"] = faults[0][1]["port"]
-    return [(type_, {name: value for name, value in said.items() if name != "port"}) for type_, said in faults]
+        placement["targetPods"]["port"] = faults[0][1]["port"]
+    return [
+        (type_, {name: value for name, value in parameters.items() if name != "port"}) for type_, parameters in faults
+    ]
 
 
 def other_ends(spec: Part, namespace: str) -> list[dict[str, Any]]:
-    """The parameters of network faults for the other end, those of each port apart: names outside the cluster, or the
-    services of the selected pods."""
-    by_port: dict[int, list[str]] = {}
+    """Return the `hosts` and `ports` parameters of a network fault, with one mapping per port.
+
+    The hosts are the external targets, and the guessed service names of the target pods.
+    """
+    hosts_by_port: dict[int, list[str]] = {}
     for host, port in map(address_of, spec.texts("externalTargets")):
-        by_port.setdefault(port, []).append(host)
+        hosts_by_port.setdefault(port, []).append(host)
     if "target" in spec:
-        found = by_port.setdefault(0, [])
+        host_names = hosts_by_port.setdefault(0, [])
         target = spec.part("target")
         target.only("mode", "all", otherwise="the other end is all of these pods")
         selector = target.part("selector")
-        spaces = selector.texts("namespaces", "namespace") or [namespace]
-        words = list(labels_of(selector.take("labelSelectors")).values())
-        if words:
-            names = [f"{words[0]}.{space}" for space in spaces]
-            found += names
+        namespaces = selector.texts("namespaces", "namespace") or [namespace]
+        label_values = list(labels_of(selector.take("labelSelectors")).values())
+        if label_values:
+            names = [f"{label_values[0]}.{target_namespace}" for target_namespace in namespaces]
+            host_names += names
             selector.leave_out(f"the other end is a host here: is {', '.join(names)} the service of these pods?")
         else:
-            found += [] if found else ["set-the-hosts.invalid"]
+            if not host_names:
+                host_names.append("set-the-hosts.invalid")
             selector.leave_out("which hosts these pods have is not known here: set `hosts`")
-    return [{**hosts(found), **({"ports": port} if port else {})} for port, found in by_port.items()] or [{}]
+    return [
+        {**hosts(host_names), **({"ports": port} if port else {})} for port, host_names in hosts_by_port.items()
+    ] or [{}]
 
 
-def address_of(said: str) -> tuple[str, int]:
-    """Host or network, and port, or 0, of what may be a URL."""
-    scheme, _, rest = said.rpartition("://")
-    rest = rest.partition("/")[0] if scheme else rest
-    host, _, port = rest.rpartition(":")
-    return (host, int(port)) if host and ":" not in host and port.isdecimal() else (rest, 0)
+def address_of(address: str) -> tuple[str, int]:
+    """Split an address or URL into its host or network and its port. The port is 0 if there is none."""
+    scheme, _, authority = address.rpartition("://")
+    authority = authority.partition("/")[0] if scheme else authority
+    host, _, port = authority.rpartition(":")
+    return (host, int(port)) if host and ":" not in host and port.isdecimal() else (authority, 0)

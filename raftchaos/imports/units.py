@@ -1,4 +1,4 @@
-"""Times, shares and sizes as other tools write them."""
+"""Parsers for durations, schedules, percentages, sizes and rates in the notations of other tools."""
 
 from __future__ import annotations
 
@@ -21,16 +21,19 @@ _EVERY: Final = {
     7 * 24 * 60: SHORT["@weekly"],
     30 * 24 * 60: SHORT["@monthly"],
 }
-"""Cron lines by their interval in minutes."""
+"""The intervals that a cron expression can represent, in ascending order."""
 
 _POWERS: Final = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
+_MAX_NUMBER_CHARACTERS: Final = 40
+_MAX_MAGNITUDE: Final = 1e15
+"""The bound below which a float represents every integer exactly, rounded down to a power of ten."""
 
 
 def seconds(value: object) -> float | None:
-    """A time as a number of seconds, or as Go writes it: 1m30s, 500ms, -10m. None if it is neither."""
-    found = number(value)
-    if found is not None or not isinstance(value, str):
-        return found
+    """Parse a number of seconds or a Go duration such as `1m30s`, `500ms` or `-10m`. Return None if invalid."""
+    plain_number = number(value)
+    if plain_number is not None or not isinstance(value, str):
+        return plain_number
     text = value.strip().removeprefix("@every").strip().lower()
     sign = -1 if text.startswith("-") else 1
     text = text.lstrip("+-").replace(" ", "")
@@ -40,35 +43,42 @@ def seconds(value: object) -> float | None:
 
 
 def cron(line: str) -> tuple[str, bool]:
-    """A cron line of five fields from one that may be short, as `@every 10m` or `@daily`, and whether it means the
-    same: for intervals that no cron line says, it has the next longer one."""
+    """Convert a schedule such as `@every 10m` or `@daily` to a five-field cron expression.
+
+    Return the expression and whether it is exact. An interval that cron cannot express is rounded up to the next one
+    that it can, up to a month.
+    """
     line = line.strip()
     if not line.startswith("@every"):
         return SHORT.get(line, line), True
-    wanted = (seconds(line) or math.inf) / 60  # what cannot be read must not mean every minute
-    minutes = next((known for known in _EVERY if known >= wanted), max(_EVERY))
-    return _EVERY[minutes], minutes == wanted
+    requested_minutes = (seconds(line) or math.inf) / 60  # An unparsable interval must not mean "every minute".
+    minutes = next((interval for interval in _EVERY if interval >= requested_minutes), max(_EVERY))
+    return _EVERY[minutes], minutes == requested_minutes
 
 
 def number(value: object) -> float | None:
-    """A finite number, also as text; None for anything else."""
-    if isinstance(value, str) and len(value) < 40 and _NUMBER.fullmatch(value.strip()):
+    """Parse a finite number, which may be given as a string. Return None for anything else."""
+    if isinstance(value, str) and len(value) < _MAX_NUMBER_CHARACTERS and _NUMBER.fullmatch(value.strip()):
         value = float(value)
-    if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < 1e15:
+    if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < _MAX_MAGNITUDE:
         return None
     return whole(value)
 
 
 def percentage(value: object) -> float | None:
-    """A number that may have a percent sign."""
+    """Parse a number that may end in a percent sign. Return None if invalid."""
     return number(value.strip().removesuffix("%") if isinstance(value, str) else value)
 
 
 def size(value: object, *, binary: bool = False) -> int | None:
-    """Bytes from 268435456, 256MB, 256MiB or 1Gi; `binary`: a plain K is 1024, too."""
-    found = number(value)
-    if found is not None:
-        return int(found)
+    """Parse a size such as `268435456`, `256MB`, `256MiB` or `1Gi` into bytes. Return None if invalid.
+
+    Args:
+        binary: Whether a prefix without `i`, such as `K`, also denotes a power of 1024.
+    """
+    plain_number = number(value)
+    if plain_number is not None:
+        return int(plain_number)
     match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
     if match is None:
         return None
@@ -77,12 +87,12 @@ def size(value: object, *, binary: bool = False) -> int | None:
 
 
 def bandwidth(rate: str) -> float:
-    """Kilobytes a second from a rate of tc: `mbit` are bits, `mbps` bytes."""
-    bits = 1 if rate.lower().endswith("bps") else 8
-    return whole((size(rate.lower().removesuffix("bit")) or 0) / (1000 * bits))
+    """Convert a tc(8) rate to kilobytes per second. In tc, `mbit` counts bits and `mbps` counts bytes."""
+    units_per_byte = 1 if rate.lower().endswith("bps") else 8
+    return whole((size(rate.lower().removesuffix("bit")) or 0) / (1000 * units_per_byte))
 
 
 def whole(value: float) -> float:
-    """The same number, without a fraction that is zero or only comes from rounding: 9, not 9.000000000000002."""
+    """Remove floating-point noise, and return an int if possible: 9.000000000000002 becomes 9."""
     value = float(f"{value:.15g}")
     return int(value) if value.is_integer() else value

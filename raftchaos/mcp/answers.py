@@ -1,4 +1,8 @@
-"""What the tools answer: less than the API, since an assistant's context is small. Times are seconds."""
+"""The result types of the MCP tools.
+
+They are condensed versions of the API's responses, because an assistant's context window is limited. Times are in
+seconds.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ class FaultSummary:
     type: str
     summary: str
     lacks: str
-    """Why the peer's machine cannot do it; empty if it can."""
+    """The reason why the peer's machine cannot inject this fault, or empty if it can."""
 
     @classmethod
     def of(cls, view: FaultTypeView) -> FaultSummary:
@@ -43,20 +47,20 @@ class FaultExplained:
 
     type: str
     kind: str
-    """continuous: it is reverted; oneShot: it happens once and cannot be reverted."""
+    """Either `continuous` (the fault is reverted) or `oneShot` (it happens once and cannot be reverted)."""
     summary: str
     parameters: list[Parameter]
     example: dict[str, Any]
-    """Parameters that suffice."""
+    """A sufficient set of parameters."""
 
 
 @dataclass(frozen=True)
 class Scenario:
-    """An experiment to start from."""
+    """A built-in experiment that can serve as a starting point."""
 
     name: str
     question: str
-    """That it answers."""
+    """The question that the experiment answers."""
 
 
 @dataclass(frozen=True)
@@ -68,10 +72,10 @@ class Node:
     drained: bool
     labels: dict[str, str]
     environment: str
-    """It takes only experiments for this environment; empty: any."""
+    """The only environment for which the node accepts experiments. If empty, it accepts all."""
     proxies: list[str]
     reasons: list[str]
-    """Why it is not healthy."""
+    """The reasons why the node is unhealthy."""
 
     @classmethod
     def of(cls, view: NodeView) -> Node:
@@ -88,7 +92,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Problem:
-    """What is wrong at one place of a document."""
+    """A validation error at one location in a document."""
 
     line: int | None
     path: str
@@ -97,12 +101,12 @@ class Problem:
     found: str
     expected: str
     suggestion: str | None
-    """What was probably meant."""
+    """The value that the author probably intended."""
 
 
 @dataclass(frozen=True)
 class Checked:
-    """What a check without the cluster has found."""
+    """The result of validating a document without contacting the cluster."""
 
     valid: bool
     problems: list[Problem]
@@ -110,7 +114,7 @@ class Checked:
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault with all parameters that it would have."""
+    """A fault with all its effective parameters."""
 
     type: str
     parameters: dict[str, Any]
@@ -118,16 +122,16 @@ class Fault:
 
 @dataclass(frozen=True)
 class Step:
-    """What a step would do."""
+    """The plan for one step of an experiment."""
 
     name: str
     seconds: float
     faults: list[Fault]
     nodes: list[str]
-    """Where it would run; * is whichever node asks first."""
+    """The nodes on which the step would run. `*` stands for the first node that claims it."""
     pods: list[str]
     deeds: list[str]
-    """What it would do beyond what it says itself, as how much of which disk."""
+    """Details that the nodes add to the plan, such as how much of which disk they would fill."""
 
     @classmethod
     def of(cls, step: PlannedStep) -> Step:
@@ -140,71 +144,73 @@ class Step:
             ],
             nodes=[run.node for run in step.runs],
             pods=list(step.pods),
-            deeds=[f"{node}: {deed}" for node, deed in step.deeds.items()],
+            deeds=[f"{node}: {activity}" for node, activity in step.deeds.items()],
         )
 
 
 @dataclass(frozen=True)
 class Preview:
-    """What an experiment would do now. Nothing was submitted."""
+    """The result of a dry run of an experiment. Nothing was submitted."""
 
     accepted: bool
     nodes_asked: bool
-    """Whether the nodes said that they can run it: they are asked only for an operator."""
+    """Whether the nodes were asked if they can run the experiment, which requires the operator role."""
     refusals: list[str]
     ends_within_seconds: float
     steps: list[Step]
     load: list[str]
-    """Requests that it would send."""
+    """The requests that the experiment would send."""
 
     @classmethod
-    def of(cls, answer: PreviewAnswer) -> Preview:
+    def of(cls, preview: PreviewAnswer) -> Preview:
         return cls(
-            accepted=answer.accepted,
-            nodes_asked=answer.asked,
-            refusals=[f"{one.error} ({one.hint})" if one.hint else one.error for one in answer.refusals],
-            ends_within_seconds=answer.deadline_seconds,
-            steps=[Step.of(step) for step in answer.steps],
-            load=[f"{load.target}: {load.requests_per_second:g} a second" for load in answer.load],
+            accepted=preview.accepted,
+            nodes_asked=preview.asked,
+            refusals=[
+                f"{refusal.error} ({refusal.hint})" if refusal.hint else refusal.error for refusal in preview.refusals
+            ],
+            ends_within_seconds=preview.deadline_seconds,
+            steps=[Step.of(step) for step in preview.steps],
+            load=[f"{load.target}: {load.requests_per_second:g} a second" for load in preview.load],
         )
 
 
 @dataclass(frozen=True)
 class Task:
-    """A task: one accepted experiment."""
+    """An experiment that the cluster has accepted."""
 
     id: str
     status: str
     ended: bool
     verdict: str
-    """passed, failed, inconclusive, or observed if it has no steady state; empty before its end."""
+    """The verdict: passed, failed, inconclusive, or observed (no steady state). It is empty until the task ends."""
     why: str
     progress: float
-    """How much of it is over, 0 to 1."""
+    """The completed fraction of the task, from 0 to 1."""
     findings: list[str]
-    """What a search for weak spots has found so far, a line each; empty in a list of tasks."""
+    """The findings of an exploration so far, one per line. Task lists leave this empty."""
 
     @classmethod
     def of(cls, view: TaskRow | TaskView) -> Task:
         ended = view.status in FINAL
-        why = verdict_words(view) if ended else explain_task(view)
+        explanation = verdict_words(view) if ended else explain_task(view)
         search = summary_of(view) if isinstance(view, TaskView) else None
         findings = in_lines(search) if search else []
-        return cls(view.id, view.status, ended, view.verdict or "", why, round(view.progress, 2), findings)
+        return cls(view.id, view.status, ended, view.verdict or "", explanation, round(view.progress, 2), findings)
 
 
 @dataclass(frozen=True)
 class Status:
-    """The cluster at a glance."""
+    """A summary of the cluster's state."""
 
     leader: str
-    """Empty if there is none."""
+    """The name of the leader, or empty if there is none."""
     unsafe: list[str]
-    """Why no experiment should begin now; empty if one may."""
+    """The reasons why no experiment should start now. The list is empty if it is safe."""
     halts: list[str]
-    """Reasons of the halts that are in force: nothing starts until a person resumes."""
+    """The reasons for the halts in force. Nothing starts until a person resumes the cluster."""
     tasks: list[Task]
-    """Unfinished ones first, then the newest."""
+    """The unfinished tasks, followed by the most recent finished ones."""
 
 
 @dataclass(frozen=True)
@@ -213,4 +219,4 @@ class Halted:
 
     id: str
     told: list[str]
-    """Peers that know it already."""
+    """The peers that have already received the halt."""

@@ -1,4 +1,8 @@
-"""Scenarios that come with raftchaos: experiments to start from, each with the question that it answers."""
+"""The built-in scenarios: ready-made experiments that users can run or adapt.
+
+Each scenario is a commented YAML file in this directory, and is named after that file. Its `description` is the
+question that the experiment answers.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +13,17 @@ _FOLDER: Final = Path(__file__).parent
 
 
 def names() -> list[str]:
-    """Of all of them."""
+    """Return the names of all built-in scenarios in alphabetical order."""
     return sorted(file.stem for file in _FOLDER.glob("*.yaml"))
 
 
 def text(name: str) -> str | None:
-    """A scenario with its comments; None if there is none of this name."""
+    """Return a scenario's YAML, including its comments, or None if there is no such scenario."""
     return (_FOLDER / f"{name}.yaml").read_text() if name in names() else None
 
 
 def questions() -> dict[str, str]:
-    """What each scenario answers, by name."""
+    """Return the question that each scenario answers, keyed by the scenario's name."""
     from raftchaos.model.loading import load_documents
 
     return {name: load_documents(text(name) or "", name)[0].data["spec"]["description"] for name in names()}

@@ -1,1 +1,17 @@
-"""Faults in the test suites of other programs: what the pytest plug-in gives to a test."""
+"""Fault injection for the test suites of other programs: the implementation of the pytest fixture `raftchaos`.
+
+A test opens *proxies* in front of its program's dependencies and injects *faults* with context managers. Each fault is
+an ordinary task on a local peer, which is submitted when the block begins and canceled when it ends. All calls block,
+so tests need no event loop.
+
+All processes of a test run, such as the workers of pytest-xdist, share that peer. A helper process, the *keeper*,
+starts it and stops it after the last test process has left.
+
+- `chaos` defines the fixture's class, and exports the types that tests use in annotations.
+- `injection` injects and reverts faults, and defines the handles for proxies and faults.
+- `explore` searches for *weak spots*, the minimal sets of faults under which a function fails.
+- `shared_peer` connects a test process to the keeper.
+- `__main__` is the keeper.
+
+The fixture itself is registered in `raftchaos.pytest_plugin`, and docs/pytest.md is its manual.
+"""

@@ -1,5 +1,7 @@
-"""The keeper of the peer that a test run shares, see `shared_peer`. Its words are the number of a socket that listens
-already, and the folder for everything that the peer writes."""
+"""The keeper: a process that runs the peer that a test run shares. See `raftchaos.testing.shared_peer`.
+
+Its arguments are the file descriptor of a listening Unix socket and the directory for the peer's files.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from raftchaos.testing.shared_peer import NODE, Member
 
 
 class Keeper:
-    """Keeps a peer until the last process has left."""
+    """The owner of the shared peer, which keeps it running until the last test process disconnects."""
 
     def __init__(self, folder: Path) -> None:
         self._peer = PeerProcess(NODE, Path(tempfile.mkdtemp(prefix="peer-", dir=folder)))
@@ -29,21 +31,25 @@ class Keeper:
         self._joined = 0
         self._present: set[asyncio.StreamWriter] = set()
 
-    async def run(self, listening: socket.socket) -> None:
-        """Start the peer, and end it again. Raises MachineUnusable."""
+    async def run(self, listener: socket.socket) -> None:
+        """Run the peer until the last test process leaves or SIGTERM arrives.
+
+        Raises:
+            HostEnvironmentError: The peer does not start.
+        """
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._over.set)
-        server = await asyncio.start_unix_server(self._attend, sock=listening)
+        server = await asyncio.start_unix_server(self._attend, sock=listener)
         try:
             await self._peer.start()
             await self._peer.wait_ready()
             self._ready.set()
             await self._over.wait()
-            server.close()  # the next process starts another keeper
+            server.close()  # A process that arrives later starts a new keeper.
         finally:
             await self._peer.stop()
 
     async def _attend(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One process, from its coming to its end."""
+        """Send a test process the peer's address and its number, and clean up after it disconnects."""
         self._joined += 1
         self._present.add(writer)
         member = Member(self._peer.listen, self._joined)
@@ -55,23 +61,28 @@ class Keeper:
             writer.write(f"{member.peer} {member.number}".encode())
             await reader.read()
         if len(self._present) == 1:
-            self._over.set()  # its connection ends with this process, when the peer is gone
+            self._over.set()  # The connection stays open until the keeper exits, after the peer has stopped.
             return
         self._present.remove(writer)
         writer.close()
         await self._clean(member)
 
     async def _clean(self, member: Member) -> None:
-        """Revert what a killed process has left, however often it takes: its faults would last for up to an hour."""
+        """Cancel the unfinished tasks of a test process, retrying until none remains.
+
+        The faults of a killed process would otherwise stay active for up to an hour.
+        """
         async with Client([member.peer]) as client:
             while True:
                 try:
                     tasks = (await client.tasks()).tasks
-                    left = [task.id for task in tasks if task.id.startswith(member.prefix) and task.status not in FINAL]
-                    if not left:
+                    leftover_ids = [
+                        task.id for task in tasks if task.id.startswith(member.prefix) and task.status not in FINAL
+                    ]
+                    if not leftover_ids:
                         return
-                    for task in left:
-                        await client.cancel(task, reason="the process of its test has ended")
+                    for task_id in leftover_ids:
+                        await client.cancel(task_id, reason="the process of its test has ended")
                 except RaftchaosError as error:
                     sys.stderr.write(f"cannot cancel what a test has left, will try again: {error}\n")
                 await asyncio.sleep(1)
@@ -79,10 +90,10 @@ class Keeper:
 
 if __name__ == "__main__":
     if os.fork():
-        os._exit(0)  # our parent does not have to wait for the end
+        os._exit(0)  # Detach, so that the test process does not have to wait for the keeper.
     keeper = Keeper(Path(sys.argv[2]))
     try:
         asyncio.run(keeper.run(socket.socket(fileno=int(sys.argv[1]))))
     except RaftchaosError as error:
         sys.exit(str(error))
-    os._exit(0)  # which closes the last connection, and nothing does before
+    os._exit(0)  # Exiting closes the last connection, which signals that the peer has stopped.

@@ -1,7 +1,8 @@
-"""The weak spots of a function: it is called under one set of faults after another, the smallest first.
+"""An exhaustive search for the weak spots of a function: the minimal sets of faults under which it fails.
 
-A function can be repeated, so no statistics are needed, but an answer that differs between two calls is an error. A set
-is left out if one of its proxies is not reached under its other faults: the call would be the same as without that one.
+The function is called under one set of faults after another, smallest sets first. It is assumed to be deterministic, so
+the search needs no statistics and treats inconsistent outcomes as an error. A set is skipped if the function does not
+reach one of its proxies under the set's other faults, because the fault at that proxy could not change the outcome.
 """
 
 from __future__ import annotations
@@ -18,17 +19,18 @@ import pytest
 
 from raftchaos.model.problem_text import format_choices
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.testing.chaos import Chaos, Fault, Proxy, UntouchedFault
+from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFault
 
 Kind = Callable[[Proxy], AbstractContextManager[Fault] | None]
-"""Makes a fault for a proxy; None: this proxy does not get it."""
+"""A function that returns a fault for a proxy, or None if the proxy should not get this fault."""
 Names = tuple[str, ...]
-"""A set of faults, each as PROXY.FAULT, in the order of the proxies."""
+"""A set of faults, each named PROXY.FAULT, in the order of the proxies."""
 
-_REPEATS: Final = 3  # of the call without faults, and of a set that has failed beside its smaller ones
+_REPEATS: Final = 3
+"""The number of calls that establish the baseline, and of rounds that confirm a weak spot against its subsets."""
 _SLOW_MS: Final = 3000
-_PAUSE: Final = 0.05  # seconds between two calls that wait for the recovery
-_SAID: Final = 200  # characters of an error
+_PAUSE: Final = 0.05
+_SAID: Final = 200
 
 
 class ExplorationFailed(AssertionError):
@@ -36,93 +38,110 @@ class ExplorationFailed(AssertionError):
 
 
 class WeakSpots(list[Names]):
-    """The smallest sets of faults under which a function fails, the single faults first; empty if there is none."""
+    """The minimal sets of faults under which a function fails, smallest first."""
 
     def __init__(self) -> None:
         super().__init__()
         self.errors: dict[Names, BaseException] = {}
-        """What the function raised under each of them."""
+        """The exception that the function raised under each weak spot."""
         self.held: list[Names] = []
-        """The sets under which it passed."""
+        """The sets of faults under which the function passed."""
 
     def lines(self) -> list[str]:
-        """Each weak spot with its error."""
+        """Return one line per weak spot, with its error."""
         return [f"{_name(faults)}: {_said(error)}" for faults, error in self.errors.items()]
 
     def __repr__(self) -> str:
         if not self:
             return f"<no weak spot, {len(self.held)} held>"
-        return f"<{len(self)} weak spot{'s' * (len(self) > 1)}: {'; '.join(map(_name, self))}>"
+        noun = "weak spots" if len(self) > 1 else "weak spot"
+        return f"<{len(self)} {noun}: {'; '.join(map(_name, self))}>"
 
 
 class _Call(NamedTuple):
+    """The outcome of one call of the function: its error, if any, and the proxies that it used."""
+
     error: BaseException | None
     reached: frozenset[Proxy]
     untouched: Names = ()
-    """The faults that were active and touched nothing."""
+    """The faults that were active but affected nothing."""
 
 
 class Explorer:
-    """One search; `Chaos.explore` says what its arguments mean."""
+    """The state of one search. `raftchaos.testing.chaos.Chaos.explore` documents the arguments."""
 
     def __init__(
         self,
-        chaos: Chaos,
+        injector: FaultInjector,
         call: Callable[[], object],
         proxies: Sequence[Proxy],
-        kinds: Mapping[str, Kind] | None,
+        factories: Mapping[str, Kind] | None,
         recover_within_seconds: float,
     ) -> None:
         self._reset: set[Proxy] = set()
-        """Those that have requests, but none that a status can answer."""
-        self._chaos = chaos
+        """The proxies whose requests cannot be answered with an HTTP status, so that `down` resets connections."""
+        self._injector = injector
         self._call = call
         self._patience = recover_within_seconds
-        kinds = {"down": self._down, "slow": _slow} if kinds is None else kinds
+        factories = {"down": self._down, "slow": _slow} if factories is None else factories
         labels = [proxy.label for proxy in proxies]
-        self._proxies = {one: one.label if labels.count(one.label) == 1 else one.name for one in proxies}
+        self._proxies = {proxy: proxy.label if labels.count(proxy.label) == 1 else proxy.name for proxy in proxies}
         self._faults = {
-            f"{label}.{name}": (proxy, kind)
+            f"{label}.{name}": (proxy, factory)
             for proxy, label in self._proxies.items()
-            for name, kind in kinds.items()
-            if kind(proxy) is not None  # nothing is injected before it is entered
+            for name, factory in factories.items()
+            if factory(proxy) is not None  # A fault is only injected when its context is entered.
         }
         self._usual: frozenset[Proxy] = frozenset()
         self._found = WeakSpots()
 
     def search(self, at_once: int, known: Iterable[Iterable[str]]) -> WeakSpots:
-        """Raises ExplorationFailed, and ValueError for a name in `known` that no fault has."""
+        """Try the sets of up to `at_once` faults, and return the weak spots.
+
+        Raises:
+            ExplorationFailed: The function cannot be explored.
+            ValueError: `known` names a fault that does not exist.
+        """
         accepted = {self._set_of(names) for names in known}
-        sound: dict[Names, frozenset[Proxy]] = {(): self._without_faults()}  # what holds, with the proxies it reaches
+        # The sets under which the function passes, each with the proxies that it then reaches.
+        passing: dict[Names, frozenset[Proxy]] = {(): self._without_faults()}
         for size in range(1, at_once + 1):
             for faults in combinations(self._faults, size):
-                smaller = {self._faults[one][0]: _without(faults, one) for one in faults}
-                if len(smaller) < size or faults in accepted or not all(part in sound for part in smaller.values()):
+                # For each proxy of the set, the subset that leaves this proxy alone.
+                subsets = {self._faults[name][0]: _without(faults, name) for name in faults}
+                repeats_proxy = len(subsets) < size
+                if repeats_proxy or faults in accepted or not all(subset in passing for subset in subsets.values()):
                     continue
-                same = next((part for proxy, part in smaller.items() if proxy not in sound[part]), None)
-                if same is not None:
-                    sound[faults] = sound[same]
+                equivalent = next((subset for proxy, subset in subsets.items() if proxy not in passing[subset]), None)
+                if equivalent is not None:
+                    passing[faults] = passing[equivalent]
                 elif (proxies := self._try(faults)) is not None:
-                    sound[faults] = proxies
+                    passing[faults] = proxies
         return self._found
 
     def _set_of(self, names: Iterable[str]) -> Names:
-        said = [names] if isinstance(names, str) else list(names)
-        for name in said:
+        fault_names = [names] if isinstance(names, str) else list(names)
+        for name in fault_names:
             if name not in self._faults:
                 raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
-        return tuple(name for name in self._faults if name in said)
+        return tuple(name for name in self._faults if name in fault_names)
 
     def _without_faults(self) -> frozenset[Proxy]:
-        """The proxies that it reaches. The first call may reach more than the next ones, which find a cache filled."""
-        calls: list[frozenset[Proxy]] = []
+        """Call the function without faults, and return every proxy that it reaches.
+
+        The first call may reach more proxies than later calls, which can be served from a cache.
+        """
+        reached_per_call: list[frozenset[Proxy]] = []
         for number in range(1, _REPEATS + 1):
             call = self._under(())
             if call.error is not None:
-                what = "fails without any fault" if number == 1 else f"is flaky: call {number} failed without any fault"
-                raise self._failure(f"the function {what}: {_said(call.error)}; fix that first") from call.error
-            calls.append(call.reached)
-        self._usual, reached = frozenset.intersection(*calls), frozenset.union(*calls)
+                problem = (
+                    "fails without any fault" if number == 1 else f"is flaky: call {number} failed without any fault"
+                )
+                raise self._failure(f"the function {problem}: {_said(call.error)}; fix that first") from call.error
+            reached_per_call.append(call.reached)
+        self._usual = frozenset.intersection(*reached_per_call)
+        reached = frozenset.union(*reached_per_call)
         if reached.isdisjoint(proxy for proxy, _ in self._faults.values()):
             proxies = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxies.items())
             raise self._failure(
@@ -132,68 +151,77 @@ class Explorer:
         return reached
 
     def _try(self, faults: Names) -> frozenset[Proxy] | None:
-        """The proxies that the function reaches under a set; None if that is a weak spot."""
-        first = self._under(faults)
-        # Counters do not tell HTTP/2, as of gRPC, from HTTP/1.1, and only the second can get a status.
-        missed = (self._faults[name] for name in first.untouched)
-        if others := {proxy for proxy, kind in missed if kind == self._down and proxy in first.reached} - self._reset:
-            self._reset |= others
+        """Return the proxies that the function reaches under `faults`, or record a weak spot and return None."""
+        outcome = self._under(faults)
+        # The counters do not distinguish HTTP/2 (such as gRPC) from HTTP/1.1, and only HTTP/1.1 can get an error
+        # status. If `down` missed a proxy that was reached, retry with a reset.
+        untouched_faults = (self._faults[name] for name in outcome.untouched)
+        missed = {proxy for proxy, factory in untouched_faults if factory == self._down and proxy in outcome.reached}
+        if non_http_proxies := missed - self._reset:
+            self._reset |= non_http_proxies
             return self._try(faults)
-        if first.error is None:
-            if first.untouched:
-                told = f"{_name(first.untouched)} touched nothing, so {_name(faults)} was not tried"
-                why = "a cache may have answered, or the fault is of another protocol"
-                warnings.warn(f"{told}: {why}", UntouchedFault, stacklevel=4)
+        if outcome.error is None:
+            if outcome.untouched:
+                message = f"{_name(outcome.untouched)} touched nothing, so {_name(faults)} was not tried"
+                explanation = "a cache may have answered, or the fault is of another protocol"
+                warnings.warn(f"{message}: {explanation}", UntouchedFault, stacklevel=4)
             else:
                 self._found.held.append(faults)
-            return first.reached
+            return outcome.reached
+        # Confirm that the whole set fails every time, and that each subset with one fault less passes.
         for _ in range(_REPEATS):
-            for part in (faults, *(_without(faults, one) for one in faults)):
-                error = self._under(part).error
-                if (error is None) is (part == faults):
-                    now = "passed under the same" if error is None else f"failed under {_name(part)}, which had held"
+            for fault_set in (faults, *(_without(faults, name) for name in faults)):
+                error = self._under(fault_set).error
+                if (error is None) is (fault_set == faults):
+                    contradiction = (
+                        "passed under the same" if error is None else f"failed under {_name(fault_set)}, which had held"
+                    )
                     raise self._failure(
-                        f"the function is flaky: it failed under {_name(faults)} ({_said(first.error)}), then {now}; "
-                        "let each call begin in the same state, or name this set in `known`"
-                    ) from error or first.error
+                        f"the function is flaky: it failed under {_name(faults)} ({_said(outcome.error)}), "
+                        f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
+                    ) from error or outcome.error
         self._found.append(faults)
-        self._found.errors[faults] = first.error
+        self._found.errors[faults] = outcome.error
         return None
 
     def _under(self, faults: Names) -> _Call:
-        """One call. After faults it returns when the function has recovered."""
+        """Call the function once under `faults`. Then revert them and wait until the function has recovered."""
         active: dict[str, Fault] = {}
         with ExitStack() as stack:
             for name in faults:
-                proxy, kind = self._faults[name]
-                block = kind(proxy)
-                assert block is not None, "it had a fault for this proxy before"
-                active[name] = stack.enter_context(block)
+                proxy, factory = self._faults[name]
+                fault_context = factory(proxy)
+                assert fault_context is not None, "it had a fault for this proxy before"
+                active[name] = stack.enter_context(fault_context)
                 active[name].may_be_untouched = True
-            before = self._counts(_usage)
+            usage_before = self._counts(_usage)
             error = self._error()
-            reached = frozenset(proxy for proxy, count in self._counts(_usage).items() if count != before[proxy])
+            reached = frozenset(proxy for proxy, count in self._counts(_usage).items() if count != usage_before[proxy])
         if faults:
             self._recover(faults)
         return _Call(error, reached, tuple(name for name, fault in active.items() if not fault.touched))
 
     def _recover(self, faults: Names) -> None:
-        """Neither a dead connection in a pool nor an open circuit breaker may count against the next set."""
+        """Call the function until it passes again and has used all its baseline proxies.
+
+        This keeps a dead pooled connection or an open circuit breaker from being blamed on the next set of faults.
+        """
         deadline = time.monotonic() + self._patience
         missing = self._usual
         calls = 0
         while True:
             call = self._under(())
             missing = missing - call.reached
-            calls = calls + 1
+            calls += 1
             if call.error is None and not missing:
                 return
             if time.monotonic() >= deadline and calls >= _REPEATS:
                 unused = ", ".join(label for proxy, label in self._proxies.items() if proxy in missing)
-                still = f"fails ({_said(call.error)})" if call.error else f"does not use {unused}"
+                symptom = f"fails ({_said(call.error)})" if call.error else f"does not use {unused}"
                 raise self._failure(
-                    f"the function has not recovered {self._patience:g} s after {_name(faults)} was reverted: it still "
-                    f"{still}; let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
+                    f"the function has not recovered {self._patience:g} s after {_name(faults)} was reverted: "
+                    f"it still {symptom}; "
+                    "let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
                 ) from call.error
             time.sleep(_PAUSE)
 
@@ -202,7 +230,7 @@ class Explorer:
             result = self._call()
         except (pytest.exit.Exception, pytest.xfail.Exception):
             raise
-        except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - its failure is the result
+        except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - any failure is an outcome
             return error
         if inspect.iscoroutine(result):
             result.close()
@@ -211,19 +239,22 @@ class Explorer:
 
     def _counts(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:
         """Return the sum of a counter for each proxy, including the proxies of its cluster."""
-        views = self._chaos.ask(lambda client: client.proxies())
+        views = self._injector.ask(lambda client: client.proxies())
         return {
             proxy: sum(counter(view.stats) for view in views if view.stats and proxy.name in (view.name, view.part_of))
             for proxy in self._proxies
         }
 
     def _down(self, proxy: Proxy) -> AbstractContextManager[Fault]:
-        """A proxy gets a fault only after a call has reached it, so its protocol is known by then."""
-        http = proxy not in self._reset and self._counts(lambda stats: stats.requests)[proxy]
-        return proxy.http_error(status_code=503) if http else proxy.reset_peer()
+        """Return a 503 fault for a proxy that has seen HTTP requests, or else a connection reset.
 
-    def _failure(self, told: str) -> ExplorationFailed:
-        return ExplorationFailed("\n".join([told, *(f"found before: {line}" for line in self._found.lines())]))
+        A proxy only gets a fault after a call has reached it, so its protocol is known by then.
+        """
+        speaks_http = proxy not in self._reset and self._counts(lambda stats: stats.requests)[proxy]
+        return proxy.http_error(status_code=503) if speaks_http else proxy.reset_peer()
+
+    def _failure(self, message: str) -> ExplorationFailed:
+        return ExplorationFailed("\n".join([message, *(f"found before: {line}" for line in self._found.lines())]))
 
 
 def _slow(proxy: Proxy) -> AbstractContextManager[Fault]:

@@ -1,8 +1,8 @@
-"""One peer for all processes of a test run.
+"""Sharing of one peer among all processes of a test run, with connections as a reference count.
 
-The first process that needs it starts a *keeper* (`raftchaos.testing`), which starts the peer. Each process is
-connected to the keeper for as long as it needs the peer. A connection also ends when its process is killed, and with
-the last one the keeper ends the peer, which reverts all faults.
+The first process that needs the peer starts a *keeper* process (`raftchaos.testing`), which starts the peer. Each test
+process stays connected to the keeper for as long as it needs the peer, and the connection also closes if the process is
+killed. When the last connection closes, the keeper stops the peer, which reverts all faults.
 """
 
 from __future__ import annotations
@@ -22,94 +22,99 @@ from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.launch import GRACE, READY_TIMEOUT, STOP_TIMEOUT
 
 NODE: Final = "tests"
-"""The node of the peer."""
-_SAID: Final = 2_000  # characters of the log in an error
+"""The node name of the shared peer."""
+_SAID: Final = 2_000
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A process that uses the peer."""
+    """A test process that uses the shared peer."""
 
     peer: str
-    """Address of the peer's API."""
+    """The address of the peer's API."""
     number: int
-    """No other process of this peer has it."""
+    """A number that is unique among the processes that use this peer."""
 
     @property
     def prefix(self) -> str:
-        """Begins the ids of the tasks that end with this process."""
+        """The prefix of this process's task IDs. The keeper cancels those tasks when the process ends."""
         return f"test-{self.number}-"
 
 
 @contextlib.contextmanager
 def joined(folder: Path) -> Iterator[Member]:
-    """Use the peer whose keeper is in this folder, and start both if need be. Raises MachineUnusable.
+    """Use the peer whose keeper lives in `folder` for the duration of the block, starting both if necessary.
 
-    The last process that leaves returns when the peer has ended.
+    In the last process to leave, the block ends only after the peer has stopped.
+
+    Raises:
+        HostEnvironmentError: The peer does not start.
     """
     folder.mkdir(mode=0o700, exist_ok=True)
     connection, member = _connect(folder)
-    os.register_at_fork(after_in_child=connection.close)  # else a child that outlives us would keep the peer
+    # A forked child that outlives this process must not keep the peer alive.
+    os.register_at_fork(after_in_child=connection.close)
     with connection:
         yield member
         connection.shutdown(socket.SHUT_WR)
         connection.settimeout(STOP_TIMEOUT + 2 * GRACE)
         with contextlib.suppress(OSError):
-            connection.recv(1)  # the keeper closes it
+            connection.recv(1)  # Wait until the keeper closes the connection.
 
 
 def _connect(folder: Path) -> tuple[socket.socket, Member]:
     while True:
-        connection, first = _keeper(folder)
+        connection, started_keeper = _keeper(folder)
         connection.settimeout(READY_TIMEOUT + STOP_TIMEOUT + 2 * GRACE)
         try:
-            said = connection.recv(200).decode()
+            greeting = connection.recv(200).decode()
         except OSError:
-            said = ""
-        if said:
-            peer, number = said.split()
+            greeting = ""
+        if greeting:
+            peer, number = greeting.split()
             return connection, Member(peer, int(number))
         connection.close()
-        if first:
+        if started_keeper:
             log = folder / "keeper.log"
-            told = log.read_text(errors="replace")[-_SAID:].strip()
-            raise MachineUnusable(f"the peer for the tests did not start: {told}", hint=f"the log is {log}")
-        # The keeper has just ended, since everybody else had left.
+            log_tail = log.read_text(errors="replace")[-_SAID:].strip()
+            raise MachineUnusable(f"the peer for the tests did not start: {log_tail}", hint=f"the log is {log}")
+        # The keeper was shutting down because all other processes had left, so try again.
 
 
 def _keeper(folder: Path) -> tuple[socket.socket, bool]:
-    """A connection to the keeper, and whether it is the first one: there was none, and this has started it."""
-    place = folder / "keeper"
+    """Connect to the keeper, starting it if necessary. Return the connection and whether this call started it."""
+    socket_path = folder / "keeper"
     with contextlib.ExitStack() as stack:
         lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         stack.callback(os.close, lock)
         fcntl.flock(lock, fcntl.LOCK_EX)
         connection = socket.socket(socket.AF_UNIX)
         stack.callback(connection.close)
-        name = stack.enter_context(socket_name(place))
+        name = stack.enter_context(socket_name(socket_path))
         try:
             connection.connect(name)
-            first = False
+            started_keeper = False
         except (FileNotFoundError, ConnectionRefusedError):
-            first = True
-            place.unlink(missing_ok=True)
-            listening = stack.enter_context(socket.socket(socket.AF_UNIX))
-            listening.bind(name)
-            listening.listen()
+            started_keeper = True
+            socket_path.unlink(missing_ok=True)
+            listener = stack.enter_context(socket.socket(socket.AF_UNIX))
+            listener.bind(name)
+            listener.listen()
             connection.connect(name)
-            _start(folder, listening)
-        return connection.dup(), first
+            _start(folder, listener)
+        return connection.dup(), started_keeper
 
 
-def _start(folder: Path, listening: socket.socket) -> None:
-    command = starting.python("-m", "raftchaos.testing", str(listening.fileno()), str(folder))
+def _start(folder: Path, listener: socket.socket) -> None:
+    command = starting.python("-m", "raftchaos.testing", str(listener.fileno()), str(folder))
     with (folder / "keeper.log").open("ab") as log:
         process = starting.start(
             command,
             starting.inherited(),
             stdout=log,
             stderr=log,
-            pass_fds=[listening.fileno()],
+            pass_fds=[listener.fileno()],
             start_new_session=True,
         )
-        process.wait()  # the keeper is its child: it may outlive us
+        # The process forks and exits at once. Its child is the keeper, which may outlive this one.
+        process.wait()

@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 import yaml
 
+from raftchaos.imports import chaos_mesh
+from raftchaos.imports.chaos_machines import busy
 from raftchaos.imports.importing import import_text
 from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.model.problems import WHOLE, Path, path_text
@@ -97,7 +99,7 @@ def test_every_field_ends_somewhere(schema: Any) -> None:
 
 
 def test_a_field_that_is_taken_and_not_used_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.imports.chaos_mesh.busy", lambda cpu: [("cpu_load", {})][: bool(cpu.take("load"))])
+    monkeypatch.setattr(chaos_mesh, busy.__name__, lambda cpu: [("cpu_load", {})][: bool(cpu.take("load"))])
     schema = {"kind": "StressChaos", "spec": {"stressors": {"cpu": {"load": _Or(10, 20)}}}}
     assert _silent(schema) == ["spec.stressors.cpu.load"]
 

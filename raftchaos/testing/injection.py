@@ -1,0 +1,232 @@
+"""Blocking fault injection for tests, and the handles through which a test controls proxies and faults.
+
+Each fault is a one-step experiment on the shared peer. It is submitted when its `with` block begins, and canceled when
+the block ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import time
+import warnings
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import msgspec
+
+from raftchaos.address import parse_address
+from raftchaos.client import Client
+from raftchaos.errors import InjectionFailed, RaftchaosError
+from raftchaos.model.described import untouchable
+from raftchaos.model.problems import nearest
+from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.runs import TOUCHED
+from raftchaos.model.statuses import FINAL
+from raftchaos.testing.shared_peer import NODE, Member
+
+if TYPE_CHECKING:
+    from raftchaos.model.api.tasks import TaskView
+
+T = TypeVar("T")
+
+_MAX_FAULT_SECONDS: Final = 3600.0
+"""The time after which a fault ends even if its test hangs."""
+_TRANSITION_TIMEOUT_SECONDS: Final = 30.0
+"""The time allowed for injecting or reverting a fault, which must suffice on a busy machine."""
+_POLL_INTERVAL_SECONDS: Final = 0.01
+_BLOCK_ENDED_REASON: Final = "its block has ended"
+"""The reason with which this module cancels a task. Any other reason means that the task ended prematurely."""
+
+
+class UntouchedFault(UserWarning):
+    """A warning that a fault affected nothing, so the test did not exercise the failure that it describes."""
+
+
+class _RealTimeLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock keeps running while a test freezes time, for example with freezegun."""
+
+    time = staticmethod(time.monotonic)
+
+
+class FaultInjector:
+    """A blocking client of the shared peer, which injects faults on behalf of one test process."""
+
+    def __init__(self, member: Member) -> None:
+        self.peer = member.peer
+        """The address of the peer's API, for `raftchaos.Client` and `raftchaos --peer`."""
+        self._member = member
+
+    @contextmanager
+    def fault(self, type_: str, parameters: Mapping[str, Any] | None = None) -> Iterator[Fault]:
+        """Inject a fault on this machine for the duration of the block.
+
+        docs/faults.md lists the types and their parameters. A fault that affects nothing causes an `UntouchedFault`
+        warning.
+
+        Raises:
+            InvalidDocument: The parameters are invalid.
+            Refused: This machine lacks a capability that the fault needs.
+            InjectionFailed: The fault could not be injected, or did not stay active until the end of the block.
+        """
+        fault = Fault(self, type_, f"{self._member.prefix}{type_}-{os.urandom(4).hex()}")
+        document = _fault_experiment(type_, parameters or {})
+        try:
+            self.ask(lambda client: _inject(client, document, fault.task))
+        except BaseException:  # A test timeout can interrupt the call when the fault is already active.
+            with suppress(RaftchaosError, TimeoutError):
+                self.ask(lambda client: _revert(client, fault.task))
+            raise
+        try:
+            yield fault
+        finally:
+            fault.end(self.ask(lambda client: _revert(client, fault.task)))
+        if not (fault.touched or fault.may_be_untouched):
+            hint = ""
+            if fault.unread:
+                hint = f": it {fault.unread}"
+            elif type_ in PROXY_FAULTS:
+                hint = ": does your program connect to the address of the proxy?"
+            warnings.warn(f"the fault {type_} touched nothing{hint}", UntouchedFault, stacklevel=3)
+
+    def ask(self, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+        """Run `request` with a client of the peer, and return its result.
+
+        The request runs in its own thread, because the calling thread may already have a running event loop.
+        """
+
+        async def send_request() -> T:
+            async with Client([self.peer]) as client:
+                return await request(client)
+
+        def run_in_new_loop() -> T:
+            with asyncio.Runner(loop_factory=_RealTimeLoop) as runner:
+                return runner.run(send_request())
+
+        with ThreadPoolExecutor(1, "raftchaos") as pool:
+            return pool.submit(run_in_new_loop).result()
+
+
+class Proxy:
+    """A proxy in front of a service, with a method for each proxy fault, such as `latency(latency_ms=300)`.
+
+    The methods take the parameters of docs/faults.md in snake_case. Keys of nested mappings stay in camelCase.
+    """
+
+    def __init__(self, injector: FaultInjector, name: str, address: str, label: str) -> None:
+        self.name = name
+        """The unique name under which the peer knows the proxy."""
+        self.label = label
+        """The name that the test chose."""
+        self.address = address
+        """The HOST:PORT to which the program under test connects."""
+        self.host, self.port = parse_address(address)
+        self._injector = injector
+
+    def __getattr__(self, type_: str) -> Callable[..., AbstractContextManager[Fault]]:
+        if type_ not in PROXY_FAULTS:
+            suggestion = nearest(type_, PROXY_FAULTS)
+            hint = f"; did you mean {suggestion}?" if suggestion else ""
+            raise AttributeError(f"there is no fault {type_!r} for proxies{hint}", name=type_, obj=self)
+        declaration = declared(type_)
+
+        def fault(**parameters: Any) -> AbstractContextManager[Fault]:
+            for name in parameters.keys() - set(declaration.parameters.__struct_fields__):
+                suggestion = nearest(name, declaration.parameters.__struct_fields__)
+                raise TypeError(
+                    f"{type_} has no parameter {name!r}" + (f"; did you mean {suggestion}?" if suggestion else "")
+                )
+            parsed = declaration.parameters(**parameters)
+            document_names = dict(zip(parsed.__struct_fields__, parsed.__struct_encode_fields__, strict=True))
+            document_parameters = {
+                document_names[name]: msgspec.to_builtins(value) for name, value in parameters.items()
+            }
+            return self._injector.fault(type_, {**document_parameters, "proxy": self.name})
+
+        fault.__name__ = type_
+        fault.__doc__ = declaration.summary
+        fault.__signature__ = inspect.signature(declaration.parameters)  # type: ignore[attr-defined]
+        return fault
+
+    def __dir__(self) -> list[str]:
+        return [*super().__dir__(), *PROXY_FAULTS]
+
+
+class Fault:
+    """A handle for an injected fault, which remains usable after the fault is reverted."""
+
+    def __init__(self, injector: FaultInjector, type_: str, task: str) -> None:
+        self.task = task
+        """The ID of the task that injects the fault."""
+        self._type = type_
+        self._injector = injector
+        self._touched: int | None = None
+
+    unread = ""
+    """A description of connections that the fault could not affect, such as encrypted ones. It is set at the end."""
+    may_be_untouched = False
+    """Whether to suppress the `UntouchedFault` warning."""
+
+    @property
+    def touched(self) -> int:
+        """The number of connections, requests, processes or other targets that the fault has affected so far."""
+        if self._touched is not None:
+            return self._touched
+        active_faults = self._injector.ask(lambda client: client.active_faults())
+        return sum(fault.effect.get(TOUCHED, 0) for fault in active_faults if fault.run.startswith(f"{self.task}/"))
+
+    def end(self, view: TaskView) -> None:
+        """Record the final state of the fault's task.
+
+        Raises:
+            InjectionFailed: The fault did not stay active until the end of its block.
+        """
+        step = view.steps[0]
+        self._touched = sum(effect.get(TOUCHED, 0) for effect in step.effects or ())
+        self.unread = next(filter(None, map(untouchable, step.effects or ())), "")
+        stayed_active = view.reason == _BLOCK_ENDED_REASON and len(step.runs) == 1
+        if not (stayed_active or step.faults[0].one_shot):
+            reason = _run_reason(view) if view.reason == _BLOCK_ENDED_REASON else view.reason
+            raise InjectionFailed(
+                f"the fault {self._type} was not active until the end of its block: {reason}",
+                hint="what the test has seen since then was not under the fault",
+            )
+
+
+def _fault_experiment(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    step = {"name": type_, "scenario": type_, "durationSeconds": _MAX_FAULT_SECONDS, "parameters": dict(parameters)}
+    return {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": f"test-{type_.replace('_', '-')}"},
+        "spec": {"targetNodes": {"names": [NODE]}, "steps": [step]},
+    }
+
+
+async def _inject(client: Client, document: Mapping[str, Any], task: str) -> None:
+    """Submit the fault's task and wait until the fault is active."""
+    try:
+        async with asyncio.timeout(_TRANSITION_TIMEOUT_SECONDS):
+            view = await client.submit(document, task_id=task)
+            while view.status not in FINAL and not any(run.active_ms for run in view.steps[0].runs):
+                await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+                view = await client.task(task)
+    except TimeoutError:
+        reason = _run_reason(await client.task(task))
+        raise InjectionFailed(f"{task} was not active within {_TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
+    if view.status in FINAL and not any(run.active_ms for run in view.steps[0].runs):
+        raise InjectionFailed(f"{task} could not be injected: {view.reason or _run_reason(view)}")
+
+
+def _run_reason(view: TaskView) -> str:
+    """Return the reason why the task's run is waiting or has failed."""
+    return next((run.reason for run in view.steps[0].runs if run.reason), "no reason is known")
+
+
+async def _revert(client: Client, task: str) -> TaskView:
+    """Cancel the fault's task and wait until the fault is reverted."""
+    await client.cancel(task, reason=_BLOCK_ENDED_REASON)
+    return await client.wait(task, timeout=_TRANSITION_TIMEOUT_SECONDS)
