@@ -70,7 +70,7 @@ def _ask_twice(candidate: Candidate) -> None:
     """Explain what may be lost, and raise `Refused` unless the user confirms twice."""
     state = candidate.has
     name = candidate.name
-    other_members = ", ".join(sorted(set(state.members) - {name})) or "nobody else"
+    other_members = ", ".join(sorted(set(state.members) - {name})) or "no other members"
     click.echo(f"{name} is a member of the cluster {state.cluster_id} with {other_members}.", err=True)
     click.echo(
         f"Its log ends with entry {state.last_index} of term {state.last_term}; it knows that those up to "
