@@ -41,7 +41,7 @@ class InvalidResponseError(OSError):
     """The response ended early or is not HTTP. The message never quotes the server's bytes."""
 
     def __init__(self) -> None:
-        super().__init__("its answer was cut off, or is not HTTP")
+        super().__init__("its response was cut off, or is not HTTP")
 
 
 class EmptyResponseError(InvalidResponseError):
@@ -156,7 +156,7 @@ class BlockingConnection(http.client.HTTPConnection):
         while chunk := self.read_chunk():
             body += chunk
             if len(body) > max_bytes:
-                raise ResponseTooLargeError(f"found an answer of more than {max_bytes} bytes")
+                raise ResponseTooLargeError(f"found a response of more than {max_bytes} bytes")
         return bytes(body)
 
     def is_reusable(self) -> bool:

@@ -193,7 +193,7 @@ class DistributedCoordinator:
         if self._address is not None:
             raise UsageError(
                 f"the cluster at {self._address} was not started here, so {name} cannot be started either",
-                hint="start it where it shall run: raftchaos peer --name NAME --join HOST:PORT",
+                hint="start it on its own machine: raftchaos peer --name NAME --join HOST:PORT",
             )
         if name in self._peers:
             raise UsageError(f"there is a peer {name!r} already", hint="give each node a name of its own")

@@ -39,7 +39,7 @@ class RaftchaosError(Exception):
         details: Data for programs, which is included in the problem+json response.
     """
 
-    spec: ClassVar[ErrorSpec] = ErrorSpec("internal", 500, 1, False, "this is a defect of raftchaos; please report it")
+    spec: ClassVar[ErrorSpec] = ErrorSpec("internal", 500, 1, False, "this is a bug in raftchaos; please report it")
 
     def __init__(self, message: str, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None) -> None:
         super().__init__(message)
@@ -228,7 +228,7 @@ class RevertFailed(RaftchaosError):
     """A fault could not be reverted."""
 
     spec = ErrorSpec(
-        "revert-failed", 500, 6, False, "look at the named target; `raftchaos fault revert --all` tries again"
+        "revert-failed", 500, 6, False, "check the named target; `raftchaos fault revert --all` tries again"
     )
 
 
@@ -241,7 +241,9 @@ class InjectionFailed(RaftchaosError):
 class ApiServerFailed(RaftchaosError):
     """The Kubernetes API server rejected a request or did not respond."""
 
-    spec = ErrorSpec("kubernetes", 502, 3, False, "check that it answers, and what the role of its caller allows")
+    spec = ErrorSpec(
+        "kubernetes", 502, 3, False, "check that the API server responds, and what the caller's role allows"
+    )
 
     def __init__(
         self, message: str, status: int = 0, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
@@ -270,7 +272,7 @@ def error_of_problem(data: bytes) -> RaftchaosError:
         detail = str(problem["detail"])
         return error_of_code(code, detail, hint=decode_hint(problem), details=problem.get("details"))
     except (KeyError, TypeError) as error:
-        raise ValueError(f"it is no problem+json of a peer: {error!r}") from None
+        raise ValueError(f"it is not a peer's problem+json response: {error!r}") from None
 
 
 def error_of_code(

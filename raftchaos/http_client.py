@@ -32,7 +32,7 @@ async def _once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType)
     except aiohttp.ClientConnectorError:
         raise  # Nothing was sent, and aiohttp does not retry this.
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        raise NoAnswer(str(error) or "the connection was closed without an answer") from error
+        raise NoAnswer(str(error) or "the connection was closed without a response") from error
 
 
 def words_of(error: Exception) -> str:
@@ -43,11 +43,11 @@ def words_of(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientConnectorError):
         return f"cannot connect to it: {reason_of(error.os_error)}"
     if isinstance(error, aiohttp.ClientHttpProxyError):
-        return f"the proxy on the way to it answers {error.status}"
+        return f"an intermediate proxy responded with {error.status}"
     if isinstance(error, aiohttp.ClientResponseError):
-        return "what it answered is not HTTP, or too long a head"
+        return "its response is not HTTP, or its headers are too long"
     if isinstance(error, NoAnswer):
-        return "the connection ended without an answer"
+        return "the connection ended without a response"
     return f"the connection failed ({type(error).__name__})"
 
 

@@ -45,8 +45,8 @@ def server_of_pod() -> str:
     port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
     if not host:
         raise UsageError(
-            "found no API server: this is not a pod of Kubernetes",
-            hint="start `kubectl proxy`, and say --kubernetes http://127.0.0.1:8001",
+            "found no API server: this is not a Kubernetes pod",
+            hint="start `kubectl proxy`, and pass --kubernetes http://127.0.0.1:8001",
         )
     if ":" in host:
         host = f"[{host}]"
@@ -120,7 +120,7 @@ def refusal(status: int, data: bytes) -> ApiServerFailed:
     try:
         message = json.loads(data)["message"]
     except (ValueError, TypeError, KeyError):
-        message = f"it answers with the HTTP status {status}"
+        message = f"it responds with the HTTP status {status}"
     return ApiServerFailed(f"the API server: {message}", status)
 
 
@@ -131,7 +131,7 @@ def parsed(data: bytes) -> Json:
     except ValueError:
         document = None
     if not isinstance(document, dict):
-        raise ApiServerFailed("the API server: it answers, but not with an object in JSON")
+        raise ApiServerFailed("the API server: it responds, but not with an object in JSON")
     return document
 
 

@@ -213,7 +213,11 @@ def _unwaiting(fd: int) -> int:
 
 
 def _lines_lost(count: int) -> logging.LogRecord:
-    attributes = {"name": __name__, "levelname": "WARNING", "msg": f"{count} log lines were lost: nobody read them"}
+    attributes = {
+        "name": __name__,
+        "levelname": "WARNING",
+        "msg": f"{count} log lines were lost: the log output was not being read",
+    }
     return logging.makeLogRecord(attributes)
 
 

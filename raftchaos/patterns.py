@@ -20,10 +20,10 @@ _MEMORY: Final = 1 << 20
 _STEPS: Final = 16 << 20
 """The limit on pattern size times text bytes, which takes at most 0.1 s. A typical pattern has a size of 20."""
 
-_AROUND: Final = "look-arounds are not known; match what is around it too, or ask with a second probe"
-_AGAIN: Final = "back-references are not known; write the text out again"
+_AROUND: Final = "look-arounds are not supported; match the surrounding text too, or use a second probe"
+_AGAIN: Final = "back-references are not supported; write the text out again"
 _GREEDY: Final = "no pattern backtracks here; leave out the second + or the ?>"
-_FLAGS: Final = "only the flags i, m, s and U are known, as (?i)"
+_FLAGS: Final = "only the flags i, m, s and U are supported, as (?i)"
 _NO_MORE: Final = {
     "(?=": _AROUND,
     "(?!": _AROUND,
@@ -34,11 +34,11 @@ _NO_MORE: Final = {
     "*+": _GREEDY,
     "?+": _GREEDY,
     "(?>": _GREEDY,
-    "(?(": "conditions are not known; write a pattern for each case, as a|b",
-    "(?#": "comments are not known; leave it out",
+    "(?(": "conditionals are not supported; write a pattern for each case, as a|b",
+    "(?#": "comments are not supported; leave it out",
     "\\Z": "the end of the text is $ or \\z",
-    "\\u": "a character is itself, or \\x{20AC}",
-    "\\N": "a character is itself, or \\x{20AC}",
+    "\\u": "write the character itself, or \\x{20AC}",
+    "\\N": "write the character itself, or \\x{20AC}",
 }
 """The syntax that Python supports and RE2 does not, with advice on what to write instead."""
 

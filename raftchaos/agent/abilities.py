@@ -142,7 +142,7 @@ class Abilities:
             if response.done() and not response.cancelled() and len(response.result()) == len(steps):
                 capabilities[node] = response.result()
             elif self._expected(node):
-                timed_out = Word(f"it is active, but did not answer within {limits.CAN_WAIT:g} s")
+                timed_out = Word(f"it is active, but did not respond within {limits.CAN_WAIT:g} s")
                 capabilities[node] = (timed_out,) * len(steps)
         return capabilities
 

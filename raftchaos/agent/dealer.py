@@ -115,7 +115,7 @@ class Dealer:
         try:
             yield
         except Exception:  # The peer must survive a bug in the search.
-            LOGGER.exception("a defect of raftchaos ends the search of task=%s", task)
+            LOGGER.exception("a bug in raftchaos ends the search of task=%s", task)
             self._propose(EndSearch(self._peer.state.term, task, reasons.DEFECT))
 
     def _propose(self, command: LeaderCommand) -> bool:

@@ -114,7 +114,7 @@ class LocalHalts:
         if halt.id in self._halts or halt.id in self._peer.state.lifted:
             return
         if len(self._halts) >= limits.HALTS_LOCAL:
-            log.warning("ignored the halt %s: this peer already has %d", halt.id, len(self._halts))
+            log.warning("ignored the halt %s: this peer already has %d halts", halt.id, len(self._halts))
             return
         log.warning("halted: %s (%s, from %s)", halt.reason or "no reason given", halt.id, halt.origin)
         self._halts[halt.id] = halt

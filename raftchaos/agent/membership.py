@@ -150,7 +150,7 @@ class Membership:
             status = self._peer.log.status()
             if not status.quorum.has_quorum:
                 raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status)) from None
-            raise OutcomeUnknown(f"the leader did not answer within {limits.MEMBERSHIP_TIMEOUT:.0f} s") from None
+            raise OutcomeUnknown(f"the leader did not respond within {limits.MEMBERSHIP_TIMEOUT:.0f} s") from None
         finally:
             del self._waiting[request.request]
         response = future.result()
@@ -193,7 +193,7 @@ class Membership:
             CALLER.set(known_caller(request.by))
             try:
                 if not status_before.leader_ready:
-                    raise NoQuorum("this peer does not lead")
+                    raise NoQuorum("this peer is not the leader")
                 await self._do(request)
             except RaftchaosError as error:
                 status_after = self._peer.log.status()
@@ -318,7 +318,7 @@ class Membership:
         try:
             adding.result()
         except (RaftchaosError, TimeoutError) as error:
-            LOGGER.warning("%s at %s could not join: %s; it must ask again", name, joiner.address, error)
+            LOGGER.warning("%s at %s could not join: %s; it must try again", name, joiner.address, error)
 
 
 def _members(status: ReplicaStatus) -> tuple[str, ...]:

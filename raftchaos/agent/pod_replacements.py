@@ -70,7 +70,7 @@ class PodReplacements:
         except RaftchaosError as error:
             if waited_seconds < _PATIENCE:
                 return
-            LOGGER.warning("nothing has taken the place of the pods of task=%s: %s", task.id, error.message)
+            LOGGER.warning("found no replacement for the pods of task=%s: %s", task.id, error.message)
         upcoming = progress.coming
         short_steps = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
         if waited_seconds < _PATIENCE and not all(map(upcoming.is_over, short_steps)):

@@ -328,7 +328,7 @@ class NodeProxies:
                 connections = f", and {count} {noun} with it" if count else ""
                 warnings.append(
                     f"the proxy {proxy.name} at {proxy.listen} ends with this peer{connections}: "
-                    f"let your service connect to {proxy.upstream} again"
+                    f"point your service at {proxy.upstream} again"
                 )
         return warnings
 

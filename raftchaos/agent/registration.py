@@ -95,7 +95,7 @@ class Registration:
             try:
                 return (await self._peer.log.propose(request_id, encoded)).result
             except (NoQuorum, Busy, OutcomeUnknown) as error:
-                LOGGER.debug("the command %s has no answer yet: %s", command.kind, error)
+                LOGGER.debug("the command %s has no response yet: %s", command.kind, error)
                 await asyncio.sleep(_REGISTER_RETRY)
 
     async def _until_led(self) -> None:

@@ -66,7 +66,7 @@ class RunStatuses:
             proposal.unanswered[encoded] = request_id
             return None
         except (NoQuorum, Busy) as error:
-            log.debug("no answer to %s of %s yet: %s", command.kind, run, error)
+            log.debug("no response to %s of %s yet: %s", command.kind, run, error)
             return None
         else:
             proposal.unanswered.pop(encoded, None)

@@ -93,7 +93,7 @@ class Tickets:
         try:
             report = await self._proxy.exchange(f"{run}#0", self._deals.pop(run.task, None))
         except RaftchaosError as error:  # The executor notices if the data plane has lost the run.
-            LOGGER.debug("the proxies did not say what they have seen of run=%s: %s", run, error)
+            LOGGER.debug("the proxies sent no trial report for run=%s: %s", run, error)
             return
         report = replace(report, unused=report.unused + self._unused.pop(run.task, ()))
         unsent = self._untold.get(run.task)

@@ -38,7 +38,7 @@ async def session(context: Context, request: web.Request) -> web.StreamResponse:
     caller = CALLER.get()
     if caller is None:
         # A raised error would count as a failed login, but the console only asks whether to show its sign-in form.
-        return problem_response(Unauthenticated("nobody has signed in", hint="sign in with a token"))
+        return problem_response(Unauthenticated("you are not signed in", hint="sign in with a token"))
     token = context.services.state.access.tokens.get(caller.token)
     view = SessionView(
         name=caller.name,

@@ -97,7 +97,7 @@ def _step(request: web.Request, start: float, end: float) -> int | None:
     if step and (end - start) / step > _SERIES_ANSWER:
         raise UsageError(
             f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_SERIES_ANSWER}",
-            hint="ask for a shorter time or a longer step",
+            hint="request a shorter time range or a longer step",
         )
     return step or None
 

@@ -23,7 +23,7 @@ async def backup(context: Context, request: web.Request) -> web.StreamResponse:
     """
     await look(context, request)
     if context.backups >= _BACKUPS:
-        raise Busy(f"found {context.backups} backups that are being sent, which is as many as one peer sends at once")
+        raise Busy(f"this peer is already sending {context.backups} backups, which is the maximum")
     context.backups += 1
     try:
         return await _send(request, context.services.backup())

@@ -77,12 +77,12 @@ def check_site(request: web.Request, hosts: Set[str]) -> None:
     host = _host_of(f"//{request.headers.get('Host', '')}")
     if not (host in hosts or host == "localhost" or _is_address(host)):
         raise Forbidden(
-            f"found the header Host: {host[:_LONGEST]!r}, which is no name of this peer",
+            f"found the header Host: {host[:_LONGEST]!r}, which is not a name of this peer",
             hint="call it by its address, or name this host with --advertise",
         )
     origin = request.headers.get("Origin")
     if origin is not None and _place_of(origin) != request.headers.get("Host", "").lower():
-        raise Forbidden("found a request that a page of another site has made", hint="call the API directly")
+        raise Forbidden("cross-site requests are not allowed", hint="call the API directly")
 
 
 class Guard:
@@ -204,7 +204,7 @@ class Guard:
 
     def _check_role(self, request: web.Request, caller: Caller | None, role: Role) -> None:
         if caller is None:
-            error = Unauthenticated("found nothing that says who calls")
+            error = Unauthenticated("the request has no credentials")
             self._fail((request.remote or "")[: limits.CALLER_TEXT], error)
         elif not caller.allows(role):
             raise Forbidden(f"{caller.name} has the role {caller.role}; this request requires {role}")
@@ -212,7 +212,7 @@ class Guard:
     def _fail(self, address: str, error: Unauthenticated) -> None:
         """Count a failed authentication and raise `error`, or TooManyFailures if the address is over its limit."""
         if self._failures.note(address, self._clock.boot()) >= _FAILURES:
-            raise TooManyFailures(f"found more than {_FAILURES} requests from {address} that do not say who calls")
+            raise TooManyFailures(f"found more than {_FAILURES} requests from {address} without valid credentials")
         raise error
 
     def _may_scrape(self, request: web.Request) -> bool:

@@ -21,7 +21,7 @@ def faults_on(task: TaskView, now_ms: int) -> tuple[float, float]:
         # The summary of the task omits the runs because there were too many.
         return task.started_ms / 1000, (task.recovering_ms or task.ended_ms) / 1000
     if not runs:
-        raise Refused(f"no fault of {task.id} was active, so that it had no impact", hint="look again once it runs")
+        raise Refused(f"no fault of {task.id} was active, so it had no impact", hint="try again once it is running")
     start_ms = min(run.active_ms or run.granted_ms for run in runs)
     return start_ms / 1000, max(run.ended_ms or now_ms for run in runs) / 1000
 

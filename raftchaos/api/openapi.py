@@ -37,7 +37,7 @@ def document(routes: Iterable[Route]) -> Json:
         "info": {
             "title": "raftchaos",
             "version": VERSION,
-            "description": "Any peer answers everything: writes are forwarded to the leader, reads are local and say "
+            "description": "Any peer serves any request: writes go to the leader, reads are local and report "
             "the index that they show.",
         },
         "paths": paths,

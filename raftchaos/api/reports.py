@@ -182,7 +182,7 @@ def _heard(
             else:
                 missing[node] = _NOTHING
         except ValueError as error:
-            missing[node] = f"this peer cannot read its answer, which may be of another release: {error}"
+            missing[node] = f"this peer cannot read its response, which may come from another release: {error}"
     return records, missing
 
 

@@ -71,7 +71,7 @@ def wants_strong(request: web.Request) -> bool:
 
 def _no_json(error: Exception) -> UsageError:
     return UsageError(
-        f"found a body that is no JSON: {error}"[:200],
+        f"found a body that is not JSON: {error}"[:200],
         hint="send UTF-8, whole characters (no half of a surrogate pair) and numbers that a computer can hold",
     )
 
@@ -83,7 +83,7 @@ def _wrong(data: bytes, body_type: type[Body], validation_error: msgspec.Validat
     except (msgspec.DecodeError, RecursionError) as error:
         return _no_json(error)
     if not isinstance(body, dict):
-        return UsageError("found JSON that is no object in the body, expected an object")
+        return UsageError("the body is not a JSON object")
     fields = {field.encode_name: field for field in msgspec.structs.fields(body_type)}
     for key in body:
         if key not in fields:
@@ -97,7 +97,7 @@ def _wrong(data: bytes, body_type: type[Body], validation_error: msgspec.Validat
             msgspec.convert(body[key], field.type)
         except msgspec.ValidationError:
             return UsageError(f"found {shown(body[key])} in the field {key!r}, expected {_meaning(field.type)}")
-    return UsageError(f"found a body that says a field twice: {validation_error}")
+    return UsageError(f"found a duplicate field in the body: {validation_error}")
 
 
 def _meaning(field_type: Any) -> str:

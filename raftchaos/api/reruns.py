@@ -51,7 +51,7 @@ async def _kept(context: Context, task: str) -> ResolvedOrchestration:
         raise Refused(f"no node has the experiment of the task {task} any longer", hint="run its file again")
     if fingerprint(orchestration) != expected_fingerprint:
         raise Refused(
-            f"the experiment of the task {task} had secrets, which nobody keeps after its end",
+            f"the experiment of the task {task} had secrets, which are discarded when the task ends",
             hint="run its file again",
         )
     return orchestration

@@ -49,25 +49,28 @@ _EVENTS: Final = {"task": "only the events of this task", "after": "an event id,
 _LINES: Final = {**_LIMIT, "after": "a Raft index"}
 _NODE: Final = {"node": "the node; default: that of this peer"}
 _SINCE: Final = {
-    "since": "those that were open then or later, seconds since 1970-01-01 UTC; the last hour without it",
+    "since": "those that were open then or later, seconds since 1970-01-01 UTC; default: the last hour",
     **_NODE,
 }
 _RANGE: Final = {
-    "start": "seconds since 1970-01-01 UTC; an hour before the end without it",
-    "end": "seconds since 1970-01-01 UTC; now without it",
+    "start": "seconds since 1970-01-01 UTC; default: an hour before the end",
+    "end": "seconds since 1970-01-01 UTC; default: now",
     **_NODE,
 }
-_SERIES: Final = {**_RANGE, "stepSeconds": "of a reading; default: the finest that is kept for that time"}
+_SERIES: Final = {
+    **_RANGE,
+    "stepSeconds": "the interval between readings; default: the finest that is kept for that time",
+}
 _DECOMPOSITION: Final = {
     **_RANGE,
-    "start": "seconds since 1970-01-01 UTC; a week before the end without it",
-    "stepSeconds": "of a reading; default: a minute, or the finest that is kept for that time",
-    "periodSeconds": "the lengths of the seasons, separated by commas; detected without it",
+    "start": "seconds since 1970-01-01 UTC; default: a week before the end",
+    "stepSeconds": "the interval between readings; default: a minute, or the finest that is kept for that time",
+    "periodSeconds": "the lengths of the seasons, separated by commas; default: detected automatically",
 }
-_HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; 30 without it", **_NODE}
+_HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; default: 30", **_NODE}
 _REPORT: Final = {"soFar": "true: also of a running task, the last quarter of an hour until now", **_FRESH}
 _ASKED: Final = {
-    "asked": "true: also what the log said of it",
+    "asked": "true: include the task's entries in the replicated log",
     "until": "of a running task: what was seen until then, milliseconds since 1970-01-01 UTC",
     **_FRESH,
 }

@@ -168,7 +168,7 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
         proof = b""
     if join_token is None or not proves(join_token.key, proof, context.services.access.certificate, body.asked()):
         raise Unauthenticated(
-            "the join token is not known, has ended or was revoked",
+            "the join token is unknown, has expired or was revoked",
             hint="make a new one with `raftchaos token create --join` on a peer's machine",
         )
 

@@ -37,7 +37,7 @@ def _encoded(body: Body | None) -> bytes | None:
         return None if body is None else msgspec.json.encode(body)
     except UnicodeEncodeError as error:
         raise UsageError(
-            f"found {error.object[error.start : error.end]!r}, which is no text", hint="say it in UTF-8"
+            f"found {error.object[error.start : error.end]!r}, which is not valid text", hint="use UTF-8"
         ) from None
 
 

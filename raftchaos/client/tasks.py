@@ -229,7 +229,7 @@ class TaskCalls(Calls):
                     and loop.time() - broken_since > self._transport.timeout
                 ):
                     reasons = "; ".join(errors_by_peer.values())
-                    raise Unreachable(f"the event stream broke and no peer answered: {reasons}") from error
+                    raise Unreachable(f"the event stream broke and no peer responded: {reasons}") from error
             self._transport.turn(peer)
             await asyncio.sleep(PAUSE)
 

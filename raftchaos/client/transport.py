@@ -251,11 +251,11 @@ def _words(error: BaseException) -> str:
     from raftchaos.identity.tls import explain
 
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return "no response in time"
     if isinstance(error, EmptyResponseError):
         return (
-            "it closed the connection without an answer: this may be its Raft port (the API is at 7480 by default), "
-            "or it wants TLS: log in with `raftchaos login`"
+            "it closed the connection without a response: this may be its Raft port (the API is at 7480 by default), "
+            "or it requires TLS: log in with `raftchaos login`"
         )
     if tls_explanation := explain(error, time.time()):
         return tls_explanation
@@ -272,8 +272,8 @@ def _json(address: str, data: bytes, request: Request) -> Any:
     except msgspec.DecodeError as error:
         error_type = NotSent if request.method == "GET" else Broken
         is_valid_json = isinstance(error, msgspec.ValidationError)
-        problem = f"with what this release does not know ({error})" if is_valid_json else "not with JSON"
-        raise error_type(f"{address}: it answers, but {problem}; {NO_PEER}") from None
+        problem = f"with data that this release does not understand ({error})" if is_valid_json else "not with JSON"
+        raise error_type(f"{address}: it responds, but {problem}; {NO_PEER}") from None
 
 
 def _problem(address: str, status: int, data: bytes) -> RaftchaosError:
@@ -282,8 +282,8 @@ def _problem(address: str, status: int, data: bytes) -> RaftchaosError:
         return error_of_problem(data)
     except ValueError:
         if status == 400 and b"TLS" in data:  # This is how a peer's TLS port responds to plain HTTP.
-            return NotSent(f"{address}: it wants TLS; log in with `raftchaos login`")
-        message = f"{address}: it answers with the HTTP status {status} and no explanation; {NO_PEER}"
+            return NotSent(f"{address}: it requires TLS; log in with `raftchaos login`")
+        message = f"{address}: it responds with the HTTP status {status} and no explanation; {NO_PEER}"
         return Broken(message) if status >= 500 else NotSent(message)
 
 
@@ -299,4 +299,4 @@ def _verdict(failures: Mapping[str, RaftchaosError], *, may_have_applied: bool) 
     unsent = next((error for error in failures.values() if isinstance(error, NotSent)), None)
     hint = unsent.hint if unsent else None
     details = unsent.details if unsent else {}
-    return Unreachable(f"no peer answered: {reasons}", hint=hint, details={**details, "peers": list(failures)})
+    return Unreachable(f"no peer responded: {reasons}", hint=hint, details={**details, "peers": list(failures)})

@@ -98,7 +98,7 @@ class Ways:
             suggestion = f"your peer is at {nearest}" if nearest else None
             details = {"meant": nearest} if nearest else {}
             if is_local and not await _listens(address):
-                raise NotSent(f"{address}: none runs there", hint=suggestion, details=details)
+                raise NotSent(f"{address}: no peer is running there", hint=suggestion, details=details)
             raise NotSent(
                 f"{address} is not a peer of this user, and there is no login for it",
                 hint=suggestion

@@ -35,7 +35,9 @@ class MembershipChanges:
     def _check_can_begin(self) -> None:
         state = self._state
         if not state.is_leader:
-            raise Conflict(f"{state.name} does not lead; {state.leader or 'no known peer'} does", hint="ask the leader")
+            raise Conflict(
+                f"{state.name} is not the leader; {state.leader or 'no known peer'} is", hint="send it to the leader"
+            )
         if self._in_progress:
             raise Refused("another membership change is in progress", hint="wait a moment and try again")
 

@@ -278,7 +278,7 @@ def for_others(nodes: dict[str, Node], names: tuple[str, ...], orchestration: Re
         return []
     actual = mismatched_node.environment
     declaration = f"the experiment is for {intended}" if intended else "the experiment names no environment"
-    message = f"{declaration}, and {mismatched_node.name} takes only those for {actual}"
+    message = f"{declaration}, and {mismatched_node.name} accepts only experiments for {actual}"
     hint = (
         f"if it is meant for {actual}, write `environment: {actual}` into its spec "
         f"(`fault inject`: --environment {actual})"
@@ -297,8 +297,8 @@ def _no_proxy(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> l
     missing = sorted(asserted_proxies.difference(known_proxies))
     if not missing:
         return []
-    hint = f"there are {answers.listing(known_proxies)}" if known_proxies else "`raftchaos proxy add` makes one"
-    return [answers.refuse(answers.REFUSED, f"an assertion is about {missing[0]}, which is no proxy", hint=hint)]
+    hint = f"there are {answers.listing(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
+    return [answers.refuse(answers.REFUSED, f"an assertion refers to {missing[0]}, which is not a proxy", hint=hint)]
 
 
 def _no_label(nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> list[Answer]:
@@ -307,7 +307,7 @@ def _no_label(nodes: dict[str, Node], names: tuple[str, ...], orchestration: Res
     unlabeled = [name for name in names if label and label not in nodes[name].labels]
     if not unlabeled:
         return []
-    message = f"a rollout by {answers.quoted(label)}, and no such label on {answers.listing(unlabeled)}"
+    message = f"the rollout uses the label {answers.quoted(label)}, which is missing on {answers.listing(unlabeled)}"
     return [answers.refuse(answers.REFUSED, message, hint="start these peers with --label, or choose other targets")]
 
 

@@ -97,7 +97,7 @@ class BlastRadius:
         }
         shared_targets = sorted(busy_targets.intersection(targets))
         if shared_targets:
-            return f"overlapping target: another run does the same to {listing(shared_targets, 3)} of {node}"
+            return f"overlapping target: another run injects the same fault into {listing(shared_targets, 3)} of {node}"
         task_runs = [other for other in self._runs if other.id.task == task.id]
         other_nodes = sorted(nodes_of(task_runs) - {node})
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:

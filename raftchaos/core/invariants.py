@@ -44,7 +44,7 @@ def _keys(state: ClusterState) -> Iterator[str]:
     for kind, table in tables:
         yield from (f"the {kind} {key} calls itself {own_id}" for key, own_id in table.items() if key != own_id)
     if state.access.signer and state.access.signer not in state.access.authorities:
-        yield "the CA that signs is none that is trusted"
+        yield "the signing CA is not trusted"
     yield from (f"the task {key} is unfinished and finished" for key in sorted(state.tasks) if key in state.finished)
     yield from (f"the halt {key} is lifted and in force" for key in sorted(state.halts) if key in state.lifted)
 
@@ -58,7 +58,7 @@ def _references(state: ClusterState) -> Iterator[str]:
         elif not 0 <= key.step < len(task.orchestration.steps):
             yield f"the run {key} belongs to no step"
         elif run.node != ANY_NODE and run.node not in task.targets:
-            yield f"the run {key} is on {run.node}, which is no target"
+            yield f"the run {key} is on {run.node}, which is not a target"
         elif key.node != ANY_NODE and key.node != run.node:
             yield f"the run {key} is on {run.node}"
     for key in sorted(state.unreverted):
@@ -66,7 +66,7 @@ def _references(state: ClusterState) -> Iterator[str]:
         if run.status is not RunStatus.REVERT_FAILED:
             yield f"the unreverted run {key} is {run.status}"
         if run.node not in state.nodes:
-            yield f"the unreverted run {key} is on {run.node}, which is no node"
+            yield f"the unreverted run {key} is on {run.node}, which is not a node"
 
 
 def _nodes(state: ClusterState) -> Iterator[str]:
@@ -76,7 +76,7 @@ def _nodes(state: ClusterState) -> Iterator[str]:
             continue
         node = state.nodes.get(run.node)
         if node is None or node.incarnation != run.incarnation:
-            yield f"the run {key} is {run.status} on a start of {run.node} that is not registered"
+            yield f"the run {key} is {run.status} on an incarnation of {run.node} that is not registered"
         elif node.status is NodeStatus.FAILED:
             yield f"the run {key} is {run.status} on {run.node}, which is failed"
         if not run.granted_ms:

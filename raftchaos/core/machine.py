@@ -151,7 +151,7 @@ class ReplicatedState:
             self.defects.append(message)
             applied = Applied(
                 self.state,
-                answers.refuse(answers.INTERNAL, f"{command.kind} failed because of a defect in raftchaos"),
+                answers.refuse(answers.INTERNAL, f"{command.kind} failed because of a bug in raftchaos"),
                 (),
             )
         if caller is not None and not _is_known_halt(command, applied.result):

@@ -418,14 +418,14 @@ def no_quorum_message(status: ReplicaStatus) -> str:
     voters = len(quorum.voters)
     reachable = len(quorum.reachable)
     if quorum.has_quorum and status.leader is not None:
-        return f"the leader {status.leader} is known but did not answer in time: a disk or a peer may be slow"
+        return f"the leader {status.leader} is known but did not respond in time: a disk or a peer may be slow"
     if quorum.has_quorum:
         return f"no leader: {reachable} of {voters} voting peers are reachable, and an election is running"
     missing = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
     if quorum.recovering:
         restored = f"{', '.join(quorum.recovering)} {'was' if len(quorum.recovering) == 1 else 'were'} restored"
         if needs_new_cluster(voters, len(quorum.recovering)):
-            return f"no quorum: {restored} from a backup, and the other voters are no majority"
+            return f"no quorum: {restored} from a backup, and the other voters have no majority"
         return f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that"
     return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {_unreachable_voters(status)})"
 

@@ -287,7 +287,7 @@ class CatalogueFault(Generic[P]):
             raise UsageError(
                 f"found {problem['found']} in {problem['path'] or 'the parameters'} of the fault {self.type}, expected "
                 f"{problem['expected']}",
-                hint="this node may run another release than the one that took the task",
+                hint="this node may run another release than the one that accepted the task",
             ) from None
 
     def foretell(self, parameters: P, target: str) -> str | None:

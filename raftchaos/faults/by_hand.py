@@ -74,12 +74,12 @@ def revert_all(data_dir: Path) -> Reverted:
         raise getattr(errors, report["error"])(report["message"], hint=decode_hint(report))
     if report.get("ended"):
         raise MachineUnusable(
-            f"the process that reverts has ended with exit code {report['ended']}",
+            f"the revert process ended with exit code {report['ended']}",
             hint=f"see its output: {shlex.join([*command[:-1], '0'])}",
         )
     if "found" not in report:
         raise MachineUnusable(
-            f"the undo journal in {data_dir} could not be read: its disk does not answer",
+            f"the undo journal in {data_dir} could not be read: its disk is not responding",
             hint="its faults end with the lease of its peer; check the disk",
         )
     return Reverted(tuple(run for run in report["found"] if run not in report["left"]), report["left"])
@@ -119,7 +119,7 @@ def _tell(within: float, **fields: Any) -> None:
 def _work(data_dir: Path, timeout: float) -> None:
     _tell(_DISK)
     if not (data_dir / "undo").is_dir() and not UndoNotes(data_dir).left():
-        hint = "say --data-dir as the peer that is to be cleaned up has it"
+        hint = "pass the --data-dir of the peer that you want to clean up"
         raise NotFound(f"found no undo journal in {data_dir}", hint=hint)
     journal = UndoJournal(data_dir)
     with contextlib.suppress(LockTimeout):
@@ -141,7 +141,7 @@ def _work(data_dir: Path, timeout: float) -> None:
         still_active = reverter.undo(records)
         problems = dict(still_active)
         if locked:
-            unmarked = dict.fromkeys(reverter.off, "it is reverted; that is recorded when the disk answers")
+            unmarked = dict.fromkeys(reverter.off, "it is reverted; this will be recorded when the disk responds")
             _tell(_DISK, found=list(all_runs), left=problems | unmarked)
             problems |= _write(journal, reverter)
         else:
@@ -158,7 +158,7 @@ def _write(journal: UndoJournal, reverter: Undoer) -> dict[str, str]:
     try:
         reverter.mark()
     except MachineUnusable as error:
-        return dict.fromkeys(reverter.off, f"it is reverted, and that is not recorded: {error}")
+        return dict.fromkeys(reverter.off, f"it is reverted, but this could not be recorded: {error}")
     finally:
         journal.unlock()
     return {}

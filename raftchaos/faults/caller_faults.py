@@ -218,7 +218,7 @@ class OwnFaults:
         if not self._uses:
             return
         if self._clock.boot() >= self._lease_end:
-            self._over_all(f"main stood still for more than {limits.MAIN_LEASE:g} s")
+            self._over_all(f"the main process stalled for more than {limits.MAIN_LEASE:g} s")
             return
         try:
             self._check()
@@ -300,7 +300,7 @@ class OwnFaults:
 
     def _over_all(self, reason: str) -> None:
         if self._uses:
-            log.warning("what the toxiproxy API has set is reverted (%d): %s", len(self._uses), reason)
+            log.warning("reverted the faults set through the toxiproxy API (%d): %s", len(self._uses), reason)
         self._over(list(self._uses))
 
     def _over(self, keys: Iterable[str]) -> None:

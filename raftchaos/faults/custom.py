@@ -81,7 +81,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
             raise InjectionFailed(f"{path} cannot be started: {error.strerror}") from None
         output_lines = (await starting.until_ended(process, _OUTPUT)).strip().splitlines()
         if process.returncode != 0:
-            last_line = output_lines[-1] if output_lines else "it said nothing"
+            last_line = output_lines[-1] if output_lines else "no output"
             raise InjectionFailed(f"{path} ended with exit code {process.returncode}: {last_line}")
 
     async def revert(self, key: str, target: str) -> dict[str, int]:

@@ -42,7 +42,7 @@ def usable(names: Iterable[str], make: Callable[[str], Fault]) -> tuple[dict[str
             with told_as(MachineUnusable, name):
                 fault = make(name)
                 reason = fault.why_not()
-                problem = f"{reason}; the peer looks again when it is restarted" if reason else None
+                problem = f"{reason}; the peer checks again when it is restarted" if reason else None
         except RaftchaosError as error:
             problem = str(error)
         if problem:

@@ -49,12 +49,12 @@ class DiskFill(HelperFault[DiskFillParameters]):
         floor = self._floor(parameters, path)
         if free - floor < _LEAST:
             raise Refused(
-                f"{words(free)} are free on {disks.below(path)}, of which {words(floor)} are to stay free: nothing can "
+                f"{words(free)} are free on {disks.below(path)}, of which {words(floor)} must stay free: nothing can "
                 "be filled",
-                hint="make room, or name a file system with more",
+                hint="free some space, or name a file system with more free space",
             )
         if self._room(parameters, path) < _LEAST:
-            raise Refused(f"{path} is filled to {parameters.percent:g} % already", hint="say a larger percent")
+            raise Refused(f"{path} is filled to {parameters.percent:g} % already", hint="use a higher percentage")
         return folders.target(path)
 
     def foretell(self, parameters: DiskFillParameters, target: str) -> str:

@@ -25,13 +25,13 @@ class DiskIoLoad(HelperFault[DiskIoLoadParameters]):
 
     def _look(self, parameters: DiskIoLoadParameters, path: str) -> str:
         if disks.below(path).in_memory:
-            raise Refused(f"{path} is in memory, on no disk", hint="name a folder on the disk that is to be loaded")
+            raise Refused(f"{path} is in memory, not on a disk", hint="name a folder on the disk that is to be loaded")
         needed = parameters.workers * limits.FAULT_IO_FILE + 2 * limits.DISK_FREE
         if disks.free(path) < needed:
             raise Refused(
                 f"{words(disks.free(path))} are free on {disks.below(path)}, expected {words(needed)} for the files of "
-                f"{parameters.workers} workers and what stays free",
-                hint="make room, or ask for fewer workers",
+                f"{parameters.workers} workers and the reserve",
+                hint="free some space, or use fewer workers",
             )
         host_room.check_processes(parameters.workers)
         return folders.target(path)

@@ -188,7 +188,7 @@ def _check(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
         raise Refused(f"this peer itself is in the control group {cgroup}", hint="select other processes")
     if not (folder / "io.max").exists():
         raise Refused(
-            f"the io controller is not on for the control group {cgroup}",
+            f"the io controller is not enabled for the control group {cgroup}",
             hint="set IOAccounting=yes for its systemd unit, or add +io to cgroup.subtree_control of the groups above",
         )
     if not os.access(folder / "io.max", os.W_OK):

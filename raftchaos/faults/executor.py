@@ -382,7 +382,7 @@ class FaultExecutor:
             if injection.check is not None:
                 await injection.check(injection.target, injection.parameters)
         except RaftchaosError as error:
-            log.info("left out a beat of run=%s: %s", run, error)
+            log.info("skipped a pulse of run=%s: %s", run, error)
             return None
         try:
             async with self._journal.locked():
@@ -430,7 +430,7 @@ class FaultExecutor:
         try:
             recorded = await self._journal.mark_done(run, self._told[run])
         except RaftchaosError as error:
-            return f"its revert could not be written down: {error}"
+            return f"its revert could not be recorded: {error}"
         self._told[run] = effects.larger(self._told[run], recorded)  # The reaper may have reverted the run first.
         return None
 
@@ -458,6 +458,6 @@ class FaultExecutor:
         """Return the fault of a type. Raises `NotFound` with the reason if this node cannot inject it."""
         fault = self._faults.get(name)
         if fault is None:
-            reason = self.unable.get(name) or f"it can do: {', '.join(self.types)}"
+            reason = self.unable.get(name) or f"it supports: {', '.join(self.types)}"
             raise NotFound(f"this node cannot inject the fault {name}: {reason}")
         return fault

@@ -66,8 +66,8 @@ class FileDescriptors(HelperFault[FileDescriptorsParameters]):
             max_count = host_room.files()
             if parameters.count > max_count:
                 raise Refused(
-                    f"{parameters.count} descriptors are wanted, a process of this peer can hold {max_count} without "
-                    "taking the last ones of the machine, or their memory",
+                    f"{parameters.count} descriptors were requested, but one process can hold only {max_count} without "
+                    "exhausting the machine's descriptors or memory",
                     hint="raise LimitNOFILE= of the peer's systemd unit, or fs.file-max",
                 )
             return (_HOST,)

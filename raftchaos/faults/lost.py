@@ -43,5 +43,7 @@ async def _ask(fault: Fault) -> Lost:
             with told_as(Refused, fault.type):
                 return await fault.lost()
     except (RaftchaosError, TimeoutError) as error:
-        log.debug("could not look whether the fault %s is still on: %s", fault.type, str(error) or "it took too long")
+        log.debug(
+            "could not check whether the fault %s is still active: %s", fault.type, str(error) or "it took too long"
+        )
         return {}

@@ -179,7 +179,7 @@ class MainJournal:
     # ---- helpers
 
     def _no_answer(self) -> MachineUnusable:
-        return MachineUnusable(f"the disk of the undo journal has not answered for {limits.UNDO_WRITE:g} s")
+        return MachineUnusable(f"the disk of the undo journal has not responded for {limits.UNDO_WRITE:g} s")
 
     def _give_back(self) -> None:
         if self._file.held:

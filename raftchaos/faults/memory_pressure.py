@@ -30,7 +30,7 @@ class MemoryPressure(HelperFault[MemoryPressureParameters]):
                 total = words(host_memory.total())
                 raise Refused(
                     f"{free} of {total} of memory are available {location}, "
-                    f"of which {words(host_memory.floor())} are to stay so: nothing can be held",
+                    f"of which {words(host_memory.floor())} must stay available: nothing can be allocated",
                     hint="choose a node with more free memory, or give its container more",
                 )
             return named("memory", pod)

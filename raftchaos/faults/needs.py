@@ -128,17 +128,17 @@ def _io_controller() -> str | None:
     if missing:
         return missing
     controllers = Path("/sys/fs/cgroup/cgroup.controllers").read_text().split()
-    return None if "io" in controllers else "the io controller of cgroup v2 is not there"
+    return None if "io" in controllers else "the io controller of cgroup v2 is not available"
 
 
 def _systemd() -> str | None:
     if not Path("/run/systemd/system").is_dir():
-        return "systemd does not run this machine"
+        return "this machine does not run systemd"
     return _program("systemctl")()
 
 
 def _kubernetes() -> str | None:
-    return None if (SERVICE_ACCOUNT / "token").exists() else "this is no pod with a service account"
+    return None if (SERVICE_ACCOUNT / "token").exists() else "this is not a pod with a service account"
 
 
 def faketime_library(directories: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str | None:

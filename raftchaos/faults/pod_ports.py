@@ -90,7 +90,7 @@ class PodPorts:
         targets = []
         for pod in pods:
             if not pod.ports:
-                raise Refused(f"the pod {pod} declares no port for the fault {self._fault}", hint="say it: `port`")
+                raise Refused(f"the pod {pod} declares no port for the fault {self._fault}", hint="set `port`")
             (netns,) = where.places_of(None, [pod])
             for port in pod.ports:
                 targets.append(_target(pod, str(port)))
@@ -192,7 +192,7 @@ class PodPorts:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, OF_PROXY)
             files = pod_certificates.keep(calls.files, calls.host, self._folder(target)) if calls.files else ("",) * 3
         except OSError as error:
-            raise InjectionFailed(f"no proxy can take the calls of {name}: {error}") from None
+            raise InjectionFailed(f"no proxy can intercept the calls of {name}: {error}") from None
         scheme = HTTPS if calls.files else ""
         upstream = f"{scheme}{calls.host}:{port.port}"
         return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.place.inode}:{port.port}")
@@ -215,7 +215,7 @@ class PodPorts:
         existing = await pod_calls.older(port.place, port.port) if port.calls else []
         (problem,) = await blocking(put_rules, [(port.place, parts.text())], self._host.inherited)
         if problem is not None:
-            raise InjectionFailed(f"the connections of {target} cannot be turned to a proxy: {problem}")
+            raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.until = lease_end
         port.turning.add(key)
         # Closing them may take longer than an injection is allowed to.

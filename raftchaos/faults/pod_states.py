@@ -77,14 +77,14 @@ class PodStates:
 
     async def watch(self, has_injections: asyncio.Event) -> None:
         """Poll the pods while `has_injections` is set, until canceled."""
-        thread = Apart("the look at pods")
+        thread = Apart("the pod status check")
         while await has_injections.wait():
             await asyncio.sleep(_LOOK)
             for history in [watched for histories in self._runs.values() for watched in histories]:
                 try:
                     health = await thread.run(state_of, history.pod)
                 except (RaftchaosError, OSError) as error:
-                    log.debug("cannot see how the pod %s is: %s", history.pod, error)
+                    log.debug("cannot read the status of the pod %s: %s", history.pod, error)
                 else:
                     history.look(health, self.clock.boot())
 

@@ -118,7 +118,7 @@ class Reaper:
             return
         except OSError as error:
             if str(error) != self._deaf:
-                log.error("main cannot reach its reaper: %s", error)
+                log.error("the main process cannot reach its reaper: %s", error)
             self._settling = None
             self._deaf = str(error)
         else:
@@ -182,7 +182,7 @@ class Reaper:
         if has_lock:
             problem = self._files.write_down()
         else:
-            problem = "main is killed, and holds the undo journal until its disk answers"
+            problem = "the main process was killed, but holds the undo journal until its disk responds"
             self._undoer.doubt()
         if problem:
             problems |= dict.fromkeys(reverted, problem)
@@ -214,7 +214,10 @@ class Reaper:
             return False  # The main process never had a lease, so another process holds the lock.
         if not self._killed:
             waited_seconds = limits.REAPER_LOCK_WAIT
-            log.error("the undo journal's lock was held for %s s at the end of the lease: killing main", waited_seconds)
+            log.error(
+                "the undo journal's lock was held for %s s at the end of the lease: killing the main process",
+                waited_seconds,
+            )
             self._main.kill()
             self._killed = True
             self._journal.try_lock_for(limits.REAPER_LOCK_WAIT)
@@ -241,7 +244,7 @@ class Reaper:
             return {"ok": True}
         if operation == "retire":
             if self._main.alive():
-                return {"ok": False, "error": f"its main, process {self._main.pid}, is alive"}
+                return {"ok": False, "error": f"its main process, {self._main.pid}, is still running"}
             self._leaving = True
             return {"ok": True}
         return {"ok": False, "error": f"found the request {operation!r}, expected hello, lease, stop or retire"}
@@ -252,7 +255,7 @@ class Reaper:
         if boot_clock() > self._lease_end and not self._lapsed:
             self._reap(everything=True)  # Revert the faults of the expired lease before a new one begins.
             if not self._lapsed:
-                return {"ok": False, "error": "the old lease could not be wound up yet"}
+                return {"ok": False, "error": "the old lease could not be closed yet"}
         if end > self._lease_end:
             self._lease_end = float(end)
             self._lapsed = boot_clock() > self._lease_end
@@ -307,8 +310,10 @@ def main(arguments: list[str] | None = None) -> int:
     """Run the reaper, and return its exit code."""
     parser = argparse.ArgumentParser(prog="raftchaos.faults.reaper", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--data-dir", type=Path, required=True)
-    parser.add_argument("--main-pid", type=int, help="default: the main that the data directory names")
-    parser.add_argument("--main-start", type=int, help="start of main in clock ticks; default: as it is now")
+    parser.add_argument("--main-pid", type=int, help="default: the main process recorded in the data directory")
+    parser.add_argument(
+        "--main-start", type=int, help="start time of the main process in clock ticks; default: read from /proc"
+    )
     parser.add_argument("--lease-end", type=float, default=0.0, help="seconds of CLOCK_BOOTTIME")
     options = parser.parse_args(arguments)
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

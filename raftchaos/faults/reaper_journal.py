@@ -42,7 +42,7 @@ class ReaperJournal:
         try:
             self._known = self._reading.result(0.0 if was_pending else PATIENCE)
         except TimeoutError:
-            problem = "the disk of the undo journal does not answer"
+            problem = "the disk of the undo journal is not responding"
         except RaftchaosError as error:
             problem = str(error)
             self._reading = None
@@ -53,7 +53,7 @@ class ReaperJournal:
             if was_pending:  # The result of an earlier request may be stale.
                 return self.open_records()
         if problem and problem != self.problem:
-            log.error("%s; known are %d open records", problem, len(self._known))
+            log.error("%s; %d open records are known", problem, len(self._known))
         self.problem = problem
         return [record for record in self._known if record.run not in self._undoer.off]
 
@@ -70,9 +70,9 @@ class ReaperJournal:
         try:
             self._writing.result(timeout)
         except TimeoutError:
-            return "it is reverted, and that is not recorded: the disk does not answer"
+            return "it is reverted, but this could not be recorded: the disk is not responding"
         except RaftchaosError as error:
-            return f"it is reverted, and that is not recorded: {error}"
+            return f"it is reverted, but this could not be recorded: {error}"
         return None
 
     def _write(self) -> None:

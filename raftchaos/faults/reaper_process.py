@@ -124,7 +124,7 @@ class _Link:
                     while (response := await self._answers.get()).get("id") != self._number:
                         continue
             except (OSError, TimeoutError) as error:
-                raise _Gone(f"it does not answer ({str(error) or type(error).__name__})") from error
+                raise _Gone(f"it does not respond ({str(error) or type(error).__name__})") from error
             return response
 
     def close(self) -> None:
@@ -276,7 +276,7 @@ class ReaperProcess:
                     raise _Gone("it has ended") from error
                 if self._clock.boot() > deadline:
                     await self._kill(read_process(reaper_lock_path(self._data_dir))[0])
-                    raise _Gone(f"its socket does not answer: {error}") from error
+                    raise _Gone(f"its socket does not respond: {error}") from error
             await asyncio.sleep(_POLL)
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -293,7 +293,7 @@ class ReaperProcess:
             if self._clock.boot() > deadline:
                 await self._kill(int(hello["pid"]))
             await asyncio.sleep(_POLL)
-        raise _Gone("the one of an earlier start has left")
+        raise _Gone("the reaper of an earlier incarnation has exited")
 
     async def _kill(self, pid: int) -> None:
         """Kill an unresponsive reaper. This is safe because reverting is idempotent."""

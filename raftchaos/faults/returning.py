@@ -52,5 +52,5 @@ async def _is_away(injection: Use) -> bool:
             with told_as(Refused, injection.fault.type):
                 return await injection.fault.away(injection.key)
     except (RaftchaosError, TimeoutError) as error:
-        log.debug("could not look whether %s is back: %s", injection.target, str(error) or "it took too long")
+        log.debug("could not check whether %s is back: %s", injection.target, str(error) or "it took too long")
         return True

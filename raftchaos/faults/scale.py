@@ -33,7 +33,9 @@ class Scale(ChangeFault[ScaleParameters]):
             scale = server.get(path)
             replicas = scale["spec"].get("replicas", 0)
             if replicas == parameters.replicas:
-                raise Refused(f"the {kind} {pod.namespace}/{name} has {replicas} replicas already", hint="say others")
+                raise Refused(
+                    f"the {kind} {pod.namespace}/{name} has {replicas} replicas already", hint="choose another count"
+                )
             # Kubernetes omits the field when the count is zero.
             before = {"/spec/replicas": replicas or None}
             after = {"/spec/replicas": parameters.replicas or None}

@@ -97,7 +97,7 @@ class Targets:
         except TimeoutError:
             raise Refused(
                 f"looking for the targets of the step {step.name!r} takes longer than {limits.LOOK_TIMEOUT:g} s",
-                hint="see whether a file system or a container runtime of that node hangs",
+                hint="check whether a file system or a container runtime of that node hangs",
             ) from None
 
     def close(self) -> None:

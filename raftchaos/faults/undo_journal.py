@@ -315,7 +315,7 @@ class UndoJournal:
                 if os.fstat(fd).st_size > end:
                     os.ftruncate(fd, end)  # Remove the remains of a torn write.
                 if os.pwrite(fd, entry, end) != len(entry):
-                    raise OSError("the disk took a part of the record only")
+                    raise OSError("only part of the record was written")
                 if sync:
                     os.fdatasync(fd)
             finally:
@@ -339,12 +339,12 @@ class UndoJournal:
     def _unusable(self, operation: str, error: OSError) -> MachineUnusable:
         return MachineUnusable(
             f"cannot {operation} the undo journal in {self.directory}: {error.strerror or error}",
-            hint="make the folder writable for this user and see that its disk is not full",
+            hint="make the folder writable for this user and make sure that its disk is not full",
         )
 
     def _corrupt(self, path: Path, problem: str) -> DataCorrupt:
         return DataCorrupt(
             f"the undo journal {path} is damaged: {problem}",
-            hint="faults of an earlier start may be active: look at the proxies and the network of this machine, "
+            hint="faults of an earlier start may be active: check the proxies and the network of this machine, "
             f"revert what you find, then move {path} away and start again",
         )

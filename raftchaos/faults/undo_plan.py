@@ -187,7 +187,7 @@ class UndoPass:
             response = self._ask_proxy(path, {"id": 1, "do": "revert", "what": keys})
         except (OSError, ValueError) as error:
             reason = str(error) or type(error).__name__
-            return RevertFailed(f"the proxy process behind {path} does not answer: {reason}")
+            return RevertFailed(f"the proxy process behind {path} does not respond: {reason}")
         if response is None:
             return {}
         if response.get("error") is not None:

@@ -156,7 +156,7 @@ async def inject_all(
         await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
         if injecting.done():
             return problems_of(injections, injecting.result())
-        return forbidden.result() if forbidden.done() else f"the faults were not on within {timeout:.1f} s"
+        return forbidden.result() if forbidden.done() else f"the faults were not active within {timeout:.1f} s"
     finally:
         for future in futures:
             future.cancel()
@@ -172,7 +172,7 @@ async def revert_all(injections: Sequence[Use]) -> str | None:
                 await asyncio.gather(*(injection.revert() for injection in injections), return_exceptions=True),
             )
     except TimeoutError:
-        return f"the faults were not off within {limits.REVERT:g} s"
+        return f"the faults were not reverted within {limits.REVERT:g} s"
 
 
 def problems_of(injections: Sequence[Use], results: Sequence[Any]) -> str | None:
@@ -193,7 +193,7 @@ async def _until_forbidden(permit: Callable[[], float]) -> str:
         try:
             permit()
         except Refused as error:
-            return f"given up during the injection: {error}"
+            return f"aborted during the injection: {error}"
 
 
 def fault_seed(seed: int, step: str, index: int) -> int:

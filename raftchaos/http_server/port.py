@@ -153,7 +153,7 @@ class _NoHttp(logging.Filter):
             return False
         # Without an errno, the error comes from aiohttp rather than from the kernel.
         if isinstance(error, ConnectionResetError) and error.errno is None:
-            log.debug("a caller of the API left in the middle of its request")
+            log.debug("an API client disconnected in the middle of its request")
             return False
         return True
 

@@ -39,8 +39,8 @@ async def problems(request: web.Request, handler: Handler) -> web.StreamResponse
         raise
     except Exception:
         # This is a bug. The traceback goes to the log, and the caller gets no internal details.
-        log.exception("the answer to %s %s failed", request.method, request.path)
-        return problem_response(RaftchaosError("the peer failed to answer; its log has the details"))
+        log.exception("the request %s %s failed", request.method, request.path)
+        return problem_response(RaftchaosError("the peer failed to handle the request; its log has the details"))
 
 
 def _of_http(request: web.Request, error: web.HTTPException) -> web.StreamResponse:

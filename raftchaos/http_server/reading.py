@@ -91,7 +91,7 @@ class Reader:
                 await caller_lock.acquire()
         except TimeoutError:
             raise Busy(
-                "other documents of yours are still being read here", hint="ask again, or another peer"
+                "this peer is still parsing other documents of yours", hint="try again, or use another peer"
             ) from None
         try:
             async with asyncio.timeout(limits.READING_WAIT):
@@ -99,7 +99,7 @@ class Reader:
                     msgspec.json.encode([f"{function.__module__}:{function.__name__}", arguments])
                 )
         except TimeoutError:
-            raise Busy("this machine is too busy to read a document", hint="ask again, or another peer") from None
+            raise Busy("this machine is too busy to read a document", hint="try again, or use another peer") from None
         finally:
             caller_lock.release()
         if not response:

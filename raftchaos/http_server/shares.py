@@ -125,8 +125,8 @@ class Places:
 
 
 def _busy(capacity: int) -> Busy:
-    message = f"found {capacity} requests of this kind, which is as many as this peer serves at once"
-    return Busy(message, hint="repeat it when one of yours has ended, or ask another peer")
+    message = f"this peer is already serving {capacity} requests of this kind, which is the maximum"
+    return Busy(message, hint="try again when one of your requests has finished, or use another peer")
 
 
 class Times:

@@ -104,7 +104,7 @@ def check_chain(
         leaf.verify_directly_issued_by(certificates[1])
         alt_names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound):
-        raise Refused("the certificate was not signed by its CA, or names nobody") from None
+        raise Refused("the certificate was not signed by its CA, or has no subject") from None
     subject_uris = [
         uri for uri in alt_names.get_values_for_type(x509.UniformResourceIdentifier) if uri.startswith(SCHEME)
     ]

@@ -30,7 +30,7 @@ async def authority_of(host: str, port: int, expected_fingerprint: str, *, now: 
         async with asyncio.timeout(HANDSHAKE):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except (OSError, TimeoutError) as error:
-        reason = explain(error, now) or getattr(error, "strerror", None) or "no answer in time"
+        reason = explain(error, now) or getattr(error, "strerror", None) or "no response in time"
         raise Unreachable(f"{host}:{port}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
         chain = _chain(writer.get_extra_info("ssl_object"))

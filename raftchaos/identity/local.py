@@ -97,7 +97,7 @@ def own_folder() -> Path:
             continue
         if _ours(folder, to_serve=True):
             return folder
-        last_problem = f"{folder} belongs to another user, or others may enter it"
+        last_problem = f"{folder} belongs to another user, or other users can access it"
     raise MachineUnusable(
         f"found no folder for the local user's socket ({last_problem or 'none is writable'})",
         hint=f"create {_folders()[-1]} with mode 700",

@@ -29,7 +29,7 @@ def _check(path: Path, expected_mode: int, forbidden_bits: int = 0o077) -> None:
     try:
         status = os.stat(path)
     except OSError as error:
-        raise MachineUnusable(f"cannot look at {path}: {error.strerror}") from error
+        raise MachineUnusable(f"cannot inspect {path}: {error.strerror}") from error
     mode = stat.S_IMODE(status.st_mode)
     quoted_path = shlex.quote(str(path))
     if status.st_uid not in (os.geteuid(), 0):

@@ -24,7 +24,7 @@ from raftchaos.operator.kubernetes import ApiServer
 from raftchaos.operator.rights import Rights
 
 _REFUSED: Final = 422
-_LATER: Final = "Kubernetes could not be asked about it now, so it is checked when it begins"
+_LATER: Final = "Kubernetes could not be queried about it now, so it is checked when it begins"
 
 
 class Admission:
@@ -54,7 +54,7 @@ class Admission:
         response = _as_before(request)
         if response is None:
             if not is_name(request["object"]["metadata"]["namespace"]):
-                raise ValueError("found a namespace that is no name")
+                raise ValueError("found an invalid namespace name")
             response = await self._times.fair(request["userInfo"]["username"], self._checked(request, key))
         return {
             "apiVersion": review["apiVersion"],

@@ -92,12 +92,12 @@ def risks(experiment: ResolvedOrchestration) -> Iterator[str]:
     ):
         yield "all nodes may have faults at the same time: spec.safety.maxNodes limits them"
     if experiment.one_by_one:
-        yield f"all customers get up to {len(experiment.steps)} sets of faults in turn: spec.explore.identity is none"
+        yield f"all customers get up to {len(experiment.steps)} successive fault sets: spec.explore.identity is none"
     elif experiment.explore is not None and not experiment.explore.look_only:
         if experiment.explore.customers_share == 1:
             yield "all requests at the entry may get faults: spec.safety.customersPercent limits them"
         if any(candidate.everybody for candidate in experiment.explore.candidates):
-            yield "all customers get the faults of the proxies in spec.explore.everybody, in turns"
+            yield "all customers get the faults of the proxies in spec.explore.everybody, one set at a time"
     if SELF_HARM in experiment.disarmed:
         yield "spec.safety.disarm lets faults cut peers off and fill their disks"
     for step in experiment.steps:

@@ -53,7 +53,7 @@ class Election:
                 was_leader = self.leads()
                 await self._look()
                 if self.leads() is not was_leader:
-                    log.info("%s", "this operator acts" if self.leads() else "another operator acts")
+                    log.info("%s", "this operator is the leader" if self.leads() else "another operator is the leader")
                 await asyncio.sleep(_PAUSE)
         finally:
             if self.leads():
@@ -79,7 +79,7 @@ class Election:
             if error.status == _CHANGED:
                 self._until = 0.0
                 return
-            self._troubles.tell(self._path, f"no election among operators: {error}")
+            self._troubles.tell(self._path, f"leader election among operators failed: {error}")
             if error.status in _NONE:
                 self._until = now + LEASE
 

@@ -27,7 +27,7 @@ _LINE: Final = 16 * 1024 * 1024
 _LIST: Final = 256 * 1024 * 1024  # This is enough to list tens of thousands of experiments.
 _AT_ONCE: Final = 32
 _MAX_EVENT_MESSAGE_LENGTH: Final = 1024
-_LATE: Final = "no answer in time"
+_LATE: Final = "no response in time"
 
 
 class ApiServer:

@@ -56,7 +56,7 @@ _BAD: Final = frozenset(
 )
 
 _PASSING: Final = (Unreachable, NoQuorum, OutcomeUnknown, Busy)
-_NO_ANSWER: Final = "no cluster with a quorum answers"
+_NO_ANSWER: Final = "no cluster with a quorum responds"
 
 log = logging.getLogger(__name__)
 
@@ -277,7 +277,7 @@ class Operator:
                 message = "the cluster does not know its task: it ended long ago, or the cluster was created anew"
                 await self._write(resource, resource.status.changed(now, phase=Phase.LOST, message=message))
             elif await self._bar(resource):
-                await self._not_started(resource, f"no cluster took it within {START_WITHIN / 60:g} minutes")
+                await self._not_started(resource, f"no cluster accepted it within {START_WITHIN / 60:g} minutes")
             return
         status = resource.status.mirroring(await self._paused(resource, task), now)
         if status != resource.status:
@@ -361,7 +361,7 @@ class Operator:
             now = written(self._clock.wall())
             await self._server.tell(resource.data, reason, message, warning=warning, now=now)
         except ApiServerFailed as error:
-            log.warning("%s: no event: %s", resource.label, error)
+            log.warning("%s: could not record an event: %s", resource.label, error)
 
     async def _patched(self, resource: Resource, patch: dict[str, Any], *, status: bool = False) -> Resource:
         """Patch a resource, and put the updated version into the informer's cache."""

@@ -40,7 +40,11 @@ async def serving(
         return web.Response(text="ok\n")
 
     async def readiness(_: web.Request) -> web.StreamResponse:
-        return web.Response(text="ok\n") if ready() else web.Response(status=503, text="the API server is silent\n")
+        return (
+            web.Response(text="ok\n")
+            if ready()
+            else web.Response(status=503, text="the API server is not responding\n")
+        )
 
     async def scrape(_: web.Request) -> web.StreamResponse:
         return web.Response(body=metrics.text(), content_type="text/plain", charset="utf-8")
@@ -48,13 +52,13 @@ async def serving(
     async def review(request: web.Request) -> web.StreamResponse:
         key = request.match_info["key"]
         if not registrar.knows(key):
-            raise Forbidden("only the API server asks here, by the path in the configuration of the webhook")
+            raise Forbidden("only the API server may call this endpoint, at the path in the webhook configuration")
         server.remember(request, _API_SERVER)
         body = await data_of(request, _REVIEW)
         try:
             return web.json_response(await admission.answer(json.loads(body), key))
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-            log.warning("found no review of an admission: %r", error)
+            log.warning("found an invalid AdmissionReview: %r", error)
             raise UsageError("found no AdmissionReview of admission.k8s.io/v1") from error
 
     server = HttpPort(problems)

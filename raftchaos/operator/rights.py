@@ -16,7 +16,7 @@ from raftchaos.operator.examining import examine
 from raftchaos.operator.kubernetes import ApiServer
 
 _UNKNOWN: Final = (
-    "it is unknown who applied it, since no operator was asked then or its scenarios were changed since: so it may "
+    "it is unknown who applied it, since no operator reviewed it then or its scenarios were changed since: so it may "
     "touch only pods of its own namespace"
 )
 
@@ -82,4 +82,6 @@ class Rights:
             return
         for target_namespace in target_namespaces:
             if not is_allowed(await self._server.ask("POST", REVIEWS, review_of(user, target_namespace))):
-                raise Refused(may_not(user.user, target_namespace), hint="ask who manages the roles of Kubernetes")
+                raise Refused(
+                    may_not(user.user, target_namespace), hint="contact the administrator of your Kubernetes roles"
+                )

@@ -40,7 +40,7 @@ class Schedules:
         status = resource.status
         refusal: str | None
         if resource.data["spec"].get("schedule") is None:
-            refusal = "its schedule was taken away, and has ended; `kubectl replace --force -f FILE` runs it once"
+            refusal = "its schedule was removed and has ended; `kubectl replace --force -f FILE` runs it once"
         else:
             refusal = await self._may_not(resource)
         if refusal:

@@ -66,7 +66,9 @@ class Access:
             async with asyncio.timeout(limits.WRITE_TIMEOUT):
                 await asyncio.to_thread(identity.folder.write_authority, authority)
         except TimeoutError:
-            raise MachineUnusable("the disk did not take the key of the new CA in time, so nothing changed") from None
+            raise MachineUnusable(
+                "the key of the new CA could not be written to disk in time, so nothing changed"
+            ) from None
         await self.peer.write(TrustAuthority(authority.fingerprint, pem_of(authority.certificate).decode()))
         return authority.fingerprint
 
@@ -95,7 +97,7 @@ class Access:
         if wants_certificate != (self.identity is not None and not self.identity.own_ca):
             raise Refused(
                 f"this cluster {self._certificates()}, and {body.name} "
-                + ("asks for a certificate of the cluster's CA" if wants_certificate else "asks for none"),
+                + ("requests a certificate from the cluster's CA" if wants_certificate else "requests no certificate"),
                 hint="start it with the same options --insecure, --tls-cert, --tls-key and --tls-ca as the others",
             )
         if not wants_certificate:

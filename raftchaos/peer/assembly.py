@@ -233,7 +233,7 @@ class Assembly:
 
     def _on_applied(self) -> None:
         while self.machine.defects:
-            LOGGER.error("a defect of raftchaos: %s", self.machine.defects.popleft())
+            LOGGER.error("a bug in raftchaos: %s", self.machine.defects.popleft())
         nodes = self.machine.state.nodes
         configuration = self.replica.configuration_index
         if self._addresses_of[0] is nodes and self._addresses_of[1] == configuration:

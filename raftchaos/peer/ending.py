@@ -70,7 +70,7 @@ class Ending:
             self._replica.report_data_loss("a copy of its data directory has been running in its place")
             self._directory.outgrow(node.incarnation)
             raise Conflict(
-                f"a later start of {node.name} is registered, from a copy of this data directory",
+                f"a later incarnation of {node.name} is registered, from a copy of this data directory",
                 hint="if it no longer runs, because an older copy was restored, start this one again; otherwise stop "
                 "one of the two for good, with its service, or they replace each other again and again",
             )

@@ -108,7 +108,7 @@ class PeerIdentity:
         """Install the certificates from a join response. Raises `Refused` if the certificate is not for this peer."""
         self.cluster = cluster
         if not self.own_ca:
-            trusted = split(authorities.encode(), "the answer to the join")
+            trusted = split(authorities.encode(), "the join response")
             self.check(chain, trusted)
             self.folder.write_authorities(trusted)
             self.folder.write_peer(chain.encode())

@@ -111,7 +111,7 @@ async def _ask(address: str, context: ssl.SSLContext, token: JoinToken, body: Jo
     try:
         connection = await Connection.open(HttpEndpoint(address, context), HANDSHAKE)
     except ConnectError as error:
-        reason = explain(error.__cause__, now) or getattr(error.__cause__, "strerror", None) or "no answer in time"
+        reason = explain(error.__cause__, now) or getattr(error.__cause__, "strerror", None) or "no response in time"
         raise Unreachable(f"{address}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
         proof = base64.b64encode(token.prove(connection.certificate, body.asked())).decode()
@@ -120,7 +120,9 @@ async def _ask(address: str, context: ssl.SSLContext, token: JoinToken, body: Jo
             status = await connection.ask("POST", "/api/v1/join", {"Content-Type": "application/json"}, payload)
             response = await connection.read(_ANSWER)
     except (NoAnswer, TimeoutError) as error:
-        raise Unreachable(f"{address} did not answer the join: {explain(error.__cause__, now) or error}") from error
+        raise Unreachable(
+            f"{address} did not respond to the join request: {explain(error.__cause__, now) or error}"
+        ) from error
     finally:
         connection.close()
     try:
@@ -128,5 +130,5 @@ async def _ask(address: str, context: ssl.SSLContext, token: JoinToken, body: Jo
             return msgspec.json.decode(response, type=JoinAnswer)
         problem = error_of_problem(response)
     except ValueError:
-        raise Unreachable(f"{address} gave an invalid answer to the join") from None
+        raise Unreachable(f"{address} sent an invalid response to the join request") from None
     raise problem

@@ -153,7 +153,7 @@ class IdentityKeeper:
 
     def _on_ask_key(self, sender: str, request: AskKey) -> None:
         if sender not in self._peer.log.status().quorum.voters or self._identity.own_ca:
-            LOGGER.warning("%s asks for the CA's key, but is not a voter: refused", sender)
+            LOGGER.warning("%s requested the CA's key, but is not a voter: refused", sender)
             return
         authority = self._identity.signer(request.fingerprint)
         if authority is not None:
@@ -166,7 +166,7 @@ class IdentityKeeper:
             return
         try:
             certificate = split(trusted_ca.certificate.encode())[0]
-            authority = Authority.load(certificate, response.key.encode(), f"the answer of {sender}")
+            authority = Authority.load(certificate, response.key.encode(), f"the response of {sender}")
             self._identity.folder.write_authority(authority)
         except RaftchaosError as error:
             LOGGER.warning("cannot use the CA's key from %s: %s", sender, error)

@@ -42,11 +42,11 @@ async def revert_for_lost_nodes(
         try:
             for note, problem in (await asyncio.to_thread(_revert, live_nodes)).items():
                 if problem:
-                    log.warning("cannot change back what %s says of a lost node: %s", note, problem)
+                    log.warning("cannot revert the change that %s records for a lost node: %s", note, problem)
                 else:
-                    log.info("changed back what %s says of a lost node", note)
+                    log.info("reverted the change that %s records for a lost node", note)
         except (RaftchaosError, OSError) as error:  # The next iteration retries.
-            log.warning("cannot see what lost nodes have left in Kubernetes: %s", error)
+            log.warning("cannot list the changes that lost nodes have left in Kubernetes: %s", error)
 
 
 def _revert(live_nodes: set[str]) -> dict[str, str]:

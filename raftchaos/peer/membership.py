@@ -63,7 +63,7 @@ class PeerReplica(Replica):
         is_forgotten = config.previous_incarnation < message["incarnation"] != config.incarnation
         # After a recovery, a lagging peer may still report the start that was forgotten.
         if is_forgotten and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
-            self.report_data_loss(f"{peer} knows of a later start than its data directory does")
+            self.report_data_loss(f"{peer} knows of a later incarnation than its data directory does")
 
     async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
         """Propose a command and wait for its outcome. Raises `Refused` if some node's release does not know it."""

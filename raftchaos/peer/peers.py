@@ -56,12 +56,12 @@ class Peers:
         if not recipients:
             return Gathered({}, {})
         answers: dict[str, bytes] = {}
-        unanswered = dict.fromkeys(recipients, f"it was not asked within {limits.PEERS_PATIENCE:g} s")
+        unanswered = dict.fromkeys(recipients, f"it was not contacted within {limits.PEERS_PATIENCE:g} s")
         concurrency_limit = asyncio.Semaphore(limits.PEERS_AT_ONCE)
 
         async def query_node(client: Client, name: str, address: str) -> None:
             async with concurrency_limit:
-                unanswered[name] = f"it did not answer within {limits.PEERS_PATIENCE:g} s"
+                unanswered[name] = f"it did not respond within {limits.PEERS_PATIENCE:g} s"
                 try:
                     body = await client.unread(
                         path, query, peer=address, max_bytes=limits.PEER_ANSWER, timeout=limits.PEERS_PATIENCE
@@ -70,7 +70,9 @@ class Peers:
                     unanswered[name] = _words(error)
                     return
             if sum(map(len, answers.values())) + len(body) > limits.PEERS_ANSWERS:
-                unanswered[name] = f"the peers answered more than {limits.PEERS_ANSWERS} bytes: ask for a shorter time"
+                unanswered[name] = (
+                    f"the peers returned more than {limits.PEERS_ANSWERS} bytes: request a shorter time range"
+                )
                 return
             answers[name] = body
             del unanswered[name]

@@ -55,13 +55,13 @@ async def with_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, No
     except UsageError:
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
-            hint=f"ask one that does (--peer): {', '.join(peers.values()) or 'there is none, see docs/kubernetes.md'}",
+            hint=f"use one that does (--peer): {', '.join(peers.values()) or 'there is none, see docs/kubernetes.md'}",
         ) from None
     try:
         async with asyncio.timeout(_LOOK):
             return await asyncio.to_thread(_looked_up, server, orchestration, peers)
     except TimeoutError:
-        raise ApiServerFailed(f"the API server has not said within {_LOOK:.0f} s which pods are meant") from None
+        raise ApiServerFailed(f"the API server did not list the pods within {_LOOK:.0f} s") from None
 
 
 def _looked_up(
@@ -83,7 +83,7 @@ def _looked_up(
             pods_by_uid |= {pod.uid: pod for pod in pods_by_rule[key]}
         if len(pods_by_uid) > limits.PODS:
             raise Refused(
-                f"the step {step.name!r} would be done to {len(pods_by_uid)} pods, expected at most {limits.PODS}"
+                f"the step {step.name!r} would affect {len(pods_by_uid)} pods, expected at most {limits.PODS}"
             )
         steps.append(replace(step, pods=tuple(pods_by_uid.values())))
     return replace(orchestration, steps=tuple(steps))
@@ -112,7 +112,7 @@ def _asked(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Seq
             raise
         raise Refused(str(error), hint="correct targetPods or targetServices") from None
     if rule.service and not selector:
-        raise Refused(f"the service {rule.namespace}/{rule.service} selects no pods", hint="say which: `selector`")
+        raise Refused(f"the service {rule.namespace}/{rule.service} selects no pods", hint="set `selector`")
     pods = pods_with(server, rule.namespace, selector)
     if rule.node_selector:
         node_names = nodes_with(server, rule.node_selector)
@@ -180,7 +180,7 @@ def _pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mappi
         raise Refused(f"the pod {rule.namespace}/{name} has no container {rule.container}: {', '.join(containers)}")
     if node not in peers:
         raise Refused(
-            f"the pod {rule.namespace}/{name} is on the node {node}, where no peer of this cluster is",
+            f"the pod {rule.namespace}/{name} is on the node {node}, which runs no peer of this cluster",
             hint="deploy/kubernetes/nodes starts one on each node",
         )
     container = rule.container or containers[0]

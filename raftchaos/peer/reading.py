@@ -112,7 +112,7 @@ def _said(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
         return DEFECT + traceback.format_exc()[-limits.LINE_KEPT :].encode(errors="replace")
     if len(response) <= limits.COMMAND:
         return response
-    too_large = TooLarge(f"found a document that says {len(response)} bytes in full, expected at most {limits.COMMAND}")
+    too_large = TooLarge(f"found a document that expands to {len(response)} bytes, expected at most {limits.COMMAND}")
     return BAD + msgspec.json.encode(too_large.problem())
 
 

@@ -66,7 +66,7 @@ class Recorder:
                     self._health.take(bucket)
                     self.on_cell(bucket)
                 except UsageError as error:
-                    LOGGER.warning("the proxy process sent invalid figures: %s", error)
+                    LOGGER.warning("the proxy process sent invalid measurements: %s", error)
             self._health.look()
             self._end_unseen()
 

@@ -47,7 +47,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
             with contextlib.suppress(OSError):
                 if is_locked(settings.data_dir / "lock") and (pid := pid_of(settings.listen)):
                     error.hint = RunCommand(
-                        f"that peer answers at {settings.listen}; to replace it, end it first", f"kill {pid}"
+                        f"that peer is listening at {settings.listen}; to replace it, end it first", f"kill {pid}"
                     )
             with contextlib.suppress(OSError):
                 relieve(settings.data_dir)

@@ -77,7 +77,7 @@ class Vitals:
         if self._late.average > limits.LOOP_LATE:
             reasons.append(f"its event loop is late by more than {limits.LOOP_LATE:g} s")
         if self._peer.clock.boot() - self._disk_asked_at > _DISK_ANSWER:
-            reasons.append(f"the disk of its data directory has not answered for more than {_DISK_ANSWER:g} s")
+            reasons.append(f"the disk of its data directory has not responded for more than {_DISK_ANSWER:g} s")
         if self._replica.recovering:
             reasons.append("it was restored from a backup, and has no vote until it has caught up with a leader")
         return [*reasons, *self._disk_problems]

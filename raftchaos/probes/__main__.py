@@ -41,13 +41,15 @@ log = logging.getLogger(__name__)
 
 def main() -> None:
     """Run probes or send loads until the main process disconnects."""
-    parser = argparse.ArgumentParser(prog="raftchaos.probes", description="asks the probes of a raftchaos peer")
+    parser = argparse.ArgumentParser(prog="raftchaos.probes", description="runs the probes of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
     parser.add_argument("--load", action="store_true", help="send loads instead")
     parser.add_argument("--plugins", type=Path, help="folder of the commands that probes may run")
     parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes may send")
     parser.add_argument("--link-local", action="store_true", help="reach link-local and metadata addresses too")
-    parser.add_argument("--closed", type=int, action="append", default=[], help="port here that nobody asks")
+    parser.add_argument(
+        "--closed", type=int, action="append", default=[], help="local port that probes may not connect to"
+    )
     arguments = parser.parse_args()
     process_name = "load" if arguments.load else "probes"
     for signal_number in (signal.SIGINT, signal.SIGTERM):
@@ -84,7 +86,7 @@ def _sealed(main_socket: socket.socket, policy: Allowed, process_name: str) -> t
     missing_layers |= sandbox.seal()
     for layer, reason in missing_layers.items():
         if reason:
-            log.debug("a wall is missing, %s: %s", layer, reason)
+            log.debug("a sandbox layer is unavailable, %s: %s", layer, reason)
     privileged_broker = None if privileged_channel is None else Broker(privileged_channel)
     return main_socket, Sealed(Broker(unprivileged_channel), privileged_broker)
 

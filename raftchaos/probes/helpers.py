@@ -72,7 +72,7 @@ async def _held(
 
     async def run_privileged(key: str) -> Any:
         if key not in probes:
-            raise CannotAsk(HelperFailed("nobody asks it any more"))
+            raise CannotAsk(HelperFailed("the probe is no longer running"))
         if key not in operations:
             operations[key] = Power(probes[key], policy)
         return await operations[key].use(key)

@@ -24,7 +24,7 @@ def with_secrets(secret_dir: Path | None, parameters: WebParameters) -> dict[str
         ProbeUnavailableError: The parameters are invalid, or a secret is missing or malformed.
     """
     if violation := parameters.validate():  # An older release may have accepted these parameters.
-        raise CannotAsk(HelperFailed(f"its parameters do not go together, expected {format_expectation(violation)}"))
+        raise CannotAsk(HelperFailed(f"its parameters are inconsistent, expected {format_expectation(violation)}"))
     host = URL(parameters.url).host or ""
     headers = (parameters.headers or {}).items()
     return {

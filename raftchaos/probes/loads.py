@@ -121,7 +121,9 @@ class Loads:
         for finished in finished_loads:
             # A load that finished while it was still assigned has crashed. The next assignment restarts it.
             if self._wanted.get(finished.key) is finished:
-                log.error("the load %s broke and begins again", finished.load.name, exc_info=finished.task.exception())
+                log.error(
+                    "the load %s failed and is being restarted", finished.load.name, exc_info=finished.task.exception()
+                )
                 del self._wanted[finished.key]
         draining_keys = {load.key for load in self._all if load.stop.is_set()}
         for key, task in self._left:

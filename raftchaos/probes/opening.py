@@ -68,10 +68,10 @@ def connecting(host: str, port: int, policy: Allowed) -> Begun:
         destination = udp_socket.getpeername()
     if not policy.link_local and is_link_local(destination[0]):
         raise Closed(
-            f"{destination[0]} is a link-local or metadata address, which only a peer with probe-link-local asks"
+            f"{destination[0]} is a link-local or metadata address, which only a peer with probe-link-local may contact"
         )
     if port in policy.closed and _is_here(_address(destination[0])):
-        raise Closed(f"{port} is a port of this peer itself, which no experiment asks")
+        raise Closed(f"{port} is a port of this peer itself, which experiments may not contact")
     tcp_socket = Begun(family, socket.SOCK_STREAM)
     try:
         tcp_socket.setblocking(False)
@@ -161,7 +161,7 @@ def _public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
             if not max_bytes:
                 return file_stat, b""
             if not stat.S_ISREG(file_stat.st_mode):
-                raise OSError(errno.EINVAL, "it is no regular file")
+                raise OSError(errno.EINVAL, "it is not a regular file")
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
             file = stack.enter_context(open(os.open(name, flags, dir_fd=parent_fd), "rb"))
             file_stat = os.fstat(file.fileno())  # The file may have been replaced since the path was resolved.
@@ -169,7 +169,7 @@ def _public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
                 raise PermissionError
             return file_stat, file.read(max_bytes)
     except PermissionError:
-        message = "only what every user of this machine may read is looked at"
+        message = "only world-readable files can be checked"
         raise PermissionError(errno.EACCES, message) from None
 
 

@@ -126,7 +126,7 @@ async def reading(key: str, probe: ResolvedProbe, prober: Question) -> ProbeResu
     except TimeoutError:
         failure = _timeout_failure(probe, prober, time.monotonic() - started)
     except Exception as error:  # An unforeseen response must not end the other probes.
-        log.exception("the probe %s could not be asked", probe.name)
+        log.exception("the probe %s could not be run", probe.name)
         failure = ProbeCrashed(repr(error))
     value = prober.found
     if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):

@@ -27,7 +27,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="raftchaos.proxy", description="the data plane of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=Path, help="path of the control socket")
     parser.add_argument(
-        "--orphan-seconds", type=float, default=limits.PROXY_ORPHAN, help="end after this long without a main"
+        "--orphan-seconds", type=float, default=limits.PROXY_ORPHAN, help="exit after this long without a main process"
     )
     parser.add_argument("--reaper-command", default="[]", help="what starts a reaper, as a JSON list")
     parser.add_argument("--reaper-lock", type=Path, help="the file that a running reaper has locked")

@@ -58,7 +58,7 @@ class ProxyClient:
                     await asyncio.get_running_loop().sock_connect(sock, name)
         except (OSError, TimeoutError) as error:
             sock.close()
-            raise ProxyUnavailable(f"no proxy process answers at {path}: {error}") from None
+            raise ProxyUnavailable(f"no proxy process responds at {path}: {error}") from None
         except asyncio.CancelledError:
             sock.close()
             raise
@@ -105,7 +105,7 @@ class ProxyClient:
         except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
             self.close()
             raise ProxyUnavailable(
-                f"the proxy process at {self._path} did not answer {operation!r}: {str(error) or type(error).__name__}"
+                f"the proxy process at {self._path} did not serve {operation!r}: {str(error) or type(error).__name__}"
             ) from None
         close_all(received_fds)
         error_class = FaultRefused if operation in ("inject", "set_faults") else Refused
@@ -137,7 +137,7 @@ class ProxyClient:
         response, response_fds = received
         if response.id != self._number:
             close_all(response_fds)
-            raise BadFrame("an answer to another question")
+            raise BadFrame("the response belongs to another request")
         return received
 
     async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL) -> Greeting:

@@ -61,7 +61,7 @@ class Cluster:
         except UnsupportedFormat:
             raise  # Starting anew would overwrite the file.
         except RaftchaosError as error:
-            log.error("the servers of the cluster %s get their ports anew: %s", spec.name, error)
+            log.error("the servers of the cluster %s get new ports: %s", spec.name, error)
             announced = Announced()
         cluster = cls(spec, announced.servers)
         if announced.problems:  # Clear the stored problems, which may have been fixed since.
@@ -123,7 +123,7 @@ class Cluster:
             upstream_addresses = await asyncio.get_running_loop().getaddrinfo(upstream_host, None)
             if scope not in {_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
                 reason = (
-                    f"a {scope} address, but {upstream_host} is none; if that is right, name the upstream by such an "
+                    f"a {scope} address, but {upstream_host} does not; if that is intended, give the upstream such an "
                     "address"
                 )
             elif port in self.spec.closed:

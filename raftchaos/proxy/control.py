@@ -51,6 +51,6 @@ def call_all(path: Path, requests: Sequence[Mapping[str, Any]], *, timeout: floa
                 results.append(response["answer"])
     except (OSError, BadFrame) as error:
         is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
-        message = f"the proxy process at {path} cannot be asked: {error}"
+        message = f"the proxy process at {path} cannot be queried: {error}"
         raise ProxyUnavailable(message, details={"gone": is_gone}) from None
     return results

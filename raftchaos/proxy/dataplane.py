@@ -78,7 +78,7 @@ class DataPlane:
             return format_address(*existing.sock.getsockname()[:2])
         if len(self.proxies) >= limits.PROXIES:
             sock.close()
-            raise UsageError(f"there are {limits.PROXIES} proxies, which is the most")
+            raise UsageError(f"there are {limits.PROXIES} proxies, which is the maximum")
         shared_clusters = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
         try:
             cluster = None if spec.cluster is None else next(shared_clusters, None) or await Cluster.read(spec.cluster)

@@ -147,7 +147,7 @@ class Gateway(asyncio.Protocol):
             for frame in self._frames.feed(data):
                 output += self._take(frame)
                 if len(output) + self._transport.get_write_buffer_size() > _HELD:
-                    raise NotHttp2("the service makes much of little")
+                    raise NotHttp2("the service's response expands too much")
         # Http2ParseError is a ValueError.
         except (ValueError, KeyError, struct.error, h11.ProtocolError):
             failed = True
@@ -176,7 +176,7 @@ class Gateway(asyncio.Protocol):
         elif frame.stream == self._stream and frame.kind == http2.RST_STREAM:
             self._windows.pop(self._stream, None)
             if self._client.our_state in (h11.SEND_RESPONSE, h11.SEND_BODY):
-                raise NotHttp2("the service has given up the call")
+                raise NotHttp2("the service has cancelled the call")
         elif frame.stream == self._stream and frame.kind in (http2.HEADERS, http2.DATA):
             return self._response(frame, fields)
         return b""
@@ -210,4 +210,4 @@ class Gateway(asyncio.Protocol):
             self._last = True
             last_stream_id = int.from_bytes(frame.payload[:4])
             if last_stream_id < self._stream:
-                raise NotHttp2("the service has not taken the call")
+                raise NotHttp2("the service has not accepted the call")

@@ -176,7 +176,7 @@ def _framing(head: bytes, lower_head: bytes) -> tuple[bool, int | None]:
     lengths = _LENGTH.findall(head)
     codings = _CODING.findall(head)
     if len(_FRAMING.findall(head)) != len(lengths) + len(codings) or len(codings) > 1 or len(set(lengths)) > 1:
-        raise Unclear("a length that readers could take differently")
+        raise Unclear("an ambiguous content length")
     return bool(codings), int(lengths[0]) if lengths else None
 
 
@@ -223,7 +223,7 @@ def _parse_request(head: bytes) -> RequestHead:
     well_formed = _plain(head)
     chunked, length = _framing(head, lower_head)
     if chunked and (length is not None or version == b"1.0"):
-        raise Unclear("chunks, and a length or a version that knows none")
+        raise Unclear("chunked encoding with a content length, or in a version without it")
     if not well_formed and (chunked or (length is not None and b"\r" in head)):
         raise UnclearLines("a body after lines that end in more than one way")
     return RequestHead(

@@ -137,7 +137,7 @@ class FrameReader:
         if kind == DATA:
             return self._data_begins(size, flags, stream_id)
         if size > limits.HTTP_HEAD or kind in (PUSH_PROMISE, _CONTINUATION):
-            raise NotHttp2("a frame that is too large, or where it may not be, or a push that nobody follows")
+            raise NotHttp2("a frame that is too large, or where it may not be, or an unsupported server push")
         end = offset + _HEAD + size
         if len(data) < end:
             return None

@@ -57,7 +57,7 @@ class KafkaRewriter(Rewriter):
                 raise Unreadable
         except Unreadable:
             self._requests = None
-            self.complain("a client sent what cannot be followed as requests of Kafka: it may learn true addresses")
+            self.complain("a client sent data that is not a Kafka request: it may learn the real addresses")
 
     def said(self, data: bytes) -> bytes:
         splitter = self._answers
@@ -79,7 +79,7 @@ class KafkaRewriter(Rewriter):
                     output.append(self._end(fragment, splitter.left) if self._ending else fragment)
         except Unreadable:
             self._answers = None
-            self.complain("a broker sent what cannot be read as answers of Kafka: its client may learn true addresses")
+            self.complain("a broker sent data that is not a Kafka response: its client may learn the real addresses")
             output.append(received[consumed:])
         return b"".join(output)
 
@@ -98,7 +98,9 @@ class KafkaRewriter(Rewriter):
             message = request.read_answer(fragment, api.beginning or api.answer)
         except Unreadable:
             name = kafka.APIS[request.key].name
-            self.complain(f"an answer to {name}, version {request.version}, cannot be read: clients may get past")
+            self.complain(
+                f"a response to {name}, version {request.version}, cannot be read: clients may bypass the proxy"
+            )
             return fragment
         fields = message.fields
         # Clients must not pick a version that the proxy cannot decode.

@@ -184,7 +184,7 @@ class ProxyProcess:
                 silent_seconds = self._clock.boot() - answered_at
                 if child.alive and (child.hangs(cpu_ticks) or silent_seconds > limits.CONTROL_BUSY):
                     return str(error)
-                log.warning("the proxy process is busy: it has not answered for %.0f s", silent_seconds)
+                log.warning("the proxy process is busy: it has not responded for %.0f s", silent_seconds)
 
     async def _lose(self) -> None:
         """Save the effects of a lost process, and kill it if it is still running."""
@@ -211,7 +211,7 @@ class ProxyProcess:
         except (ProxyUnavailable, ProcessLookupError):
             return False
         if hello.version != VERSION:
-            log.info("the proxy process %d is of release %s and makes room for ours", self._child.pid, hello.version)
+            log.info("the proxy process %d is of release %s and is being replaced", self._child.pid, hello.version)
             self._inherited = dict(await client.take_sockets())
             await client.shutdown()
             client.close()
@@ -219,7 +219,7 @@ class ProxyProcess:
             self._child = None
             await child.end(limits.CONTROL_CALL)
             return False
-        log.info("the proxy process %d outlived its main and continues under this one", self._child.pid)
+        log.info("the proxy process %d outlived its main process and continues under this one", self._child.pid)
         self._seen = await client.effects()
         await client.set_faults(())  # Its faults belong to the previous main process.
         self._set_client(client)
@@ -247,7 +247,7 @@ class ProxyProcess:
                         return await self._connected()
                     await asyncio.sleep(limits.CONTROL_RETRY)
         except TimeoutError:
-            raise ProxyUnavailable(f"the proxy process did not answer within {_CONTROL_START:g} s") from None
+            raise ProxyUnavailable(f"the proxy process did not respond within {_CONTROL_START:g} s") from None
         raise ProxyUnavailable(f"the proxy process ended at once; {self._log_path or 'its log'} says why")
 
     async def _connected(self) -> ProxyClient:
@@ -262,7 +262,7 @@ class ProxyProcess:
         await self._tell_leases(client)
         refused = await client.set_faults([self._with_lease(spec) for spec in self._wanted.values()])
         for key, reason in refused.items():
-            log.error("the fault %s is off after the restart of the proxy process: %s", key, reason)
+            log.error("the fault %s is no longer active after the restart of the proxy process: %s", key, reason)
             self._wanted.pop(key, None)
 
     def _set_client(self, client: ProxyClient | None) -> None:
@@ -330,7 +330,7 @@ class ProxyProcess:
             self._injecting -= 1
         self._wanted[wanted.key] = spec
         if self._client is not client:  # The process was lost after it had responded.
-            raise ProxyUnavailable("the proxy process went while the fault began")
+            raise ProxyUnavailable("the proxy process ended during the injection")
 
     async def revert(self, key: str) -> Effects:
         """Revert a fault, remove it from the desired state, and return its effect. Idempotent.
@@ -348,7 +348,7 @@ class ProxyProcess:
                 if client is not None:
                     effect = await self._end(client, key)
                 elif self._child is not None and self._child.alive:
-                    raise ProxyUnavailable("the proxy process does not answer; it is being killed")
+                    raise ProxyUnavailable("the proxy process does not respond; it is being killed")
         except TimeoutError:
             raise ProxyUnavailable("the proxy process is being started again") from None
         except ProxyUnavailable:

@@ -195,7 +195,7 @@ class RedisRewriter(Rewriter):
         except Unreadable:
             self._commands = None
             self._counted = False
-            self.complain("a client sent what cannot be read as commands of Redis: it may learn true addresses")
+            self.complain("a client sent data that is not a Redis command: it may learn the real addresses")
 
     def _take(self, command: RedisCommand) -> None:
         words = command.name, command.argument.lower()
@@ -221,7 +221,7 @@ class RedisRewriter(Rewriter):
                 output.append(self._piece(fragment.data, is_last=fragment.ends, is_push=fragment.pushed))
         except Unreadable:
             self._answers = None
-            self.complain("a server sent what cannot be read as answers of Redis: its client may learn true addresses")
+            self.complain("a server sent data that is not a Redis reply: its client may learn the real addresses")
             output += self.release(), data[consumed:]
         return b"".join(output)
 
@@ -238,7 +238,7 @@ class RedisRewriter(Rewriter):
             self.held += data
             if len(self.held) > self._room:
                 if self._room > _SHORT and self._counted:
-                    self.complain(f"an answer has more than {self._room} bytes: its client learns true addresses")
+                    self.complain(f"a reply has more than {self._room} bytes: its client learns the real addresses")
                 self._room = 0
                 data = self.release()
             else:

@@ -129,7 +129,7 @@ class ControlServer:
             self._watch_orphan()
         try:
             if request.do not in self._handlers:
-                raise UsageError(f"{request.do!r} is nothing that a proxy process does")
+                raise UsageError(f"{request.do!r} is not an operation of the proxy process")
             handler, argument_type = self._handlers[request.do]
             result, response_fds = await handler(from_plain(request.what, argument_type), fds)
             return Answer(request.id, answer=result), response_fds
@@ -234,7 +234,7 @@ def listening_socket(fd: int) -> socket.socket:
         close_all([fd])
     else:
         sock.close()
-    raise UsageError("the file descriptor is no listening TCP socket")
+    raise UsageError("the file descriptor is not a listening TCP socket")
 
 
 def _connected(sock: socket.socket) -> bool:
@@ -280,7 +280,7 @@ def open_control_socket(path: Path) -> socket.socket:
 
 def _remove_stale(path: Path) -> None:
     if not stat.S_ISSOCK(path.lstat().st_mode):
-        raise MachineUnusable(f"{path} is no socket, and nothing of ours; remove it")
+        raise MachineUnusable(f"{path} is not a socket and does not belong to raftchaos; remove it")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(1.0)
         try:
@@ -289,6 +289,6 @@ def _remove_stale(path: Path) -> None:
         except (ConnectionRefusedError, FileNotFoundError):
             path.unlink(missing_ok=True)
         except TimeoutError:
-            raise MachineUnusable(f"a process listens at {path} but does not answer") from None
+            raise MachineUnusable(f"a process listens at {path} but does not respond") from None
         else:
-            raise MachineUnusable(f"another proxy process answers at {path}")
+            raise MachineUnusable(f"another proxy process is running at {path}")

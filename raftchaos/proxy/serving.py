@@ -367,7 +367,7 @@ class Proxy:
             if self.tls is not None and str(error) != self._trouble:  # Log it once, not for every client.
                 self._trouble = str(error)
                 log.warning(
-                    "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no answer"
+                    "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no response"
                 )
             return False
         return True

@@ -61,7 +61,7 @@ class Splices:
             OSError: There are too many splices, or no suitable pipe is available.
         """
         if len(self._ready) >= _PROXY_SPLICES:
-            raise OSError("as many streams are spliced as may be")
+            raise OSError("the limit of spliced streams is reached")
         with contextlib.ExitStack() as cleanup:
             pipe_read_fd, pipe_write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
             cleanup.callback(os.close, pipe_read_fd)

@@ -197,7 +197,7 @@ class FaultTable:
         fault_class = self._catalogue.get(spec.fault)
         if fault_class is None:
             known_types = ", ".join(sorted(self._catalogue))
-            raise FaultRefused(f"{spec.fault!r} is no fault of the proxy, expected one of {known_types}")
+            raise FaultRefused(f"{spec.fault!r} is not a proxy fault, expected one of {known_types}")
         try:
             fault = fault_class.read(spec.parameters, spec.seed)
             self._place(fault, spec.proxy)

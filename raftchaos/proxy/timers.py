@@ -62,7 +62,7 @@ class Timers:
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._fd = self._libc.timerfd_create(_BOOTTIME, _FLAGS)
         if self._fd < 0:
-            raise OSError(ctypes.get_errno(), "the kernel has no timer for us")
+            raise OSError(ctypes.get_errno(), "cannot create a kernel timer")
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._fd, self._fire)
 

@@ -56,7 +56,7 @@ class Frames:
             return None
         (size,) = SIZE.unpack_from(buffer)
         if size > self.most:
-            raise BadFrame(f"it announced a frame of {size} bytes, at most {self.most} are taken")
+            raise BadFrame(f"it announced a frame of {size} bytes, at most {self.most} are accepted")
         end = SIZE.size + size
         if len(buffer) < end:
             return None
@@ -69,7 +69,7 @@ def encode(message: Mapping[str, Any]) -> bytes:
     """Encode a message as a frame. Raises FrameError if it is too large."""
     body: bytes = msgpack.packb(message)
     if len(body) > limits.CONTROL_FRAME:
-        raise BadFrame(f"a message of {len(body)} bytes, at most {limits.CONTROL_FRAME} are taken")
+        raise BadFrame(f"a message of {len(body)} bytes, at most {limits.CONTROL_FRAME} are accepted")
     return frame(body)
 
 
@@ -80,7 +80,7 @@ def decode(body: bytes) -> dict[str, Any]:
     except ValueError as error:
         raise BadFrame(f"no message: {error}") from None
     if not isinstance(message, dict) or not all(isinstance(key, str) for key in message):
-        raise BadFrame("the message is no map with names as keys")
+        raise BadFrame("the message is not a map with string keys")
     return message
 
 
@@ -100,7 +100,7 @@ def ask(connection: socket.socket, request: Mapping[str, Any], deadline: float) 
     while (body := decoder.take()) is None:
         remaining_seconds = deadline - time.monotonic()
         if remaining_seconds <= 0:
-            raise TimeoutError("no answer in time")
+            raise TimeoutError("no response in time")
         connection.settimeout(remaining_seconds)
         data = connection.recv(_RECEIVE_BYTES)
         if not data:
@@ -108,5 +108,5 @@ def ask(connection: socket.socket, request: Mapping[str, Any], deadline: float) 
         decoder.feed(data)
     response = decode(body)
     if response.get("id") != request["id"]:
-        raise BadFrame("an answer to another question")
+        raise BadFrame("the response belongs to another request")
     return response

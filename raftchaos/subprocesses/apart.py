@@ -31,7 +31,7 @@ class Apart:
     def begin(self) -> None:
         """Record that a call has started. Raises OSError if an earlier call is still running."""
         if self.busy:
-            raise OSError(f"{self._what}, begun for an earlier try, has not ended")
+            raise OSError(f"{self._what}, started by an earlier attempt, has not finished")
         self.busy = True
 
     async def run(self, function: Callable[..., T], *arguments: Any) -> T:

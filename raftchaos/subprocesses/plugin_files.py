@@ -47,7 +47,7 @@ def owner_of(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
     try:
         account = pwd.getpwuid(owner)
     except KeyError:
-        raise PermissionError(f"{path} belongs to the user {owner}, whom this machine does not know") from None
+        raise PermissionError(f"{path} belongs to the user {owner}, which is unknown on this machine") from None
     name = account.pw_name
     group = account.pw_gid
     options = {"user": owner, "group": group, "extra_groups": os.getgrouplist(name, group)}
@@ -75,4 +75,4 @@ def problem_of(path: Path, *, for_owner: bool = False) -> str | None:
             return f"{checked_path} can be changed by other users"
     if starting.changeable(path.parent):
         return f"another user can put something else in the place of a folder above {path.parent.parent}"
-    return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is no executable file"
+    return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is not an executable file"

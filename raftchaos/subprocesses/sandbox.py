@@ -141,7 +141,7 @@ def _built(steps: dict[str, Callable[[], None]]) -> Walls:
 def _own_user() -> None:
     """Switch to the sandbox user, provided that the main process can still kill this process afterward."""
     if os.geteuid() != 0:
-        raise OSError(0, "the peer is not root, so they are its user")
+        raise OSError(0, "the peer is not root, so they run as its user")
     effective_capabilities = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
     if missing := [name for name, bit in _NEEDED.items() if not effective_capabilities >> bit & 1]:
         raise OSError(0, f"the peer lacks {', '.join(missing)}")

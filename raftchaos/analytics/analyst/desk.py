@@ -152,13 +152,13 @@ class Desk:
             return None
         try:
             if operation not in self._answers:
-                raise NotFound(f"found the question {operation!r:.40}, expected one of {', '.join(self._answers)}")
+                raise NotFound(f"found the query {operation!r:.40}, expected one of {', '.join(self._answers)}")
             response = self._answers[operation](**query.fields)
             return Answer(number, msgspec.json.encode(response))
         except RaftchaosError as error:
             return Refusal(number, error.spec.code, error.message, str(error.hint))
         except Exception as error:  # A bug in one analysis must not stop the recording.
-            log.exception("the question %r could not be answered", operation)
+            log.exception("the query %r failed", operation)
             return Refusal(number, "internal", f"{operation} failed: {error!r}")
 
     def _looked(self, now: float) -> AnalystReport:

@@ -85,7 +85,7 @@ class AnalystProcess(ChildProcess):
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         data = framed(Question(number, self._clock.boot() + timeout, operation, fields))
         if len(data) > limits.ANALYST_MESSAGE:
-            raise TooLarge(f"{operation!r} cannot be answered: found {len(data)} bytes", hint="ask for a shorter time")
+            raise TooLarge(f"{operation!r} is too large: found {len(data)} bytes", hint="request a shorter time range")
         try:
             async with asyncio.timeout(timeout), caller_lock:
                 self._asked[number] = future
@@ -94,7 +94,9 @@ class AnalystProcess(ChildProcess):
                 self._hurry()
                 return await future
         except TimeoutError:
-            raise AnalystUnavailable(f"the analyst process did not answer {operation!r} within {timeout:g} s") from None
+            raise AnalystUnavailable(
+                f"the analyst process did not respond to {operation!r} within {timeout:g} s"
+            ) from None
         finally:
             self._asked.pop(number, None)
             self._hurry()

@@ -71,5 +71,5 @@ def answered(reply: Answer | Refusal) -> bytes:
     data = framed(reply)
     if len(data) <= limits.ANALYST_MESSAGE:
         return data
-    message = f"found an answer of {len(data)} bytes, expected a shorter range or longer steps"
+    message = f"found a response of {len(data)} bytes, expected a shorter range or longer steps"
     return framed(Refusal(reply.number, UsageError.spec.code, message))

@@ -89,7 +89,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         return _without(metric, "unknown", 0.0, len(values), sentence)
     if np.ptp(values) == 0:
         if np.nanmax(series.values) > np.nanmin(series.values):
-            sentence = f"{metric} only follows its rhythm, around {values[0]:.4g}"
+            sentence = f"{metric} only follows its seasonal pattern, around {values[0]:.4g}"
         else:
             sentence = f"{metric} never changed: it is {values[0]:g}"
         return _without(metric, "stable", 1.0, len(values), sentence)

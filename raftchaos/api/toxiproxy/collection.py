@@ -204,7 +204,7 @@ class Collection:
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
             if len(self._faults.active()) + sum(len(self._of(name)) for name in self._planned) >= limits.TOXICS:
-                raise Refused(f"this peer has {limits.TOXICS} toxics, the most there may be")
+                raise Refused(f"this peer has {limits.TOXICS} toxics, which is the maximum")
             self._count += 1
             return await self._put(proxy, replace(toxic, order=self._count))
 
@@ -294,8 +294,8 @@ class Collection:
         if text_attributes and any(
             record.confidential for record in self._proxies.proxies() if record.name == node_name(proxy)
         ):
-            reason = f"the proxy {proxy} speaks TLS, so its toxics take no texts, found one in {text_attributes[0]}"
-            raise Refused(f"{reason}; this API has no authentication, `raftchaos fault inject` has")
+            reason = f"the proxy {proxy} speaks TLS, so its toxics accept no strings, found one in {text_attributes[0]}"
+            raise Refused(f"{reason}; this API has no authentication, so use `raftchaos fault inject`")
         if toxic.key in self._faults.active():
             await self._faults.replace(toxic.key, toxic.faults())
         elif proxy not in self._planned:
@@ -306,7 +306,7 @@ class Collection:
 
     async def _add(self, definition: Wanted, *, persist: bool = True) -> None:
         if self._proxies.count() + len(self._planned) >= limits.PROXIES:
-            raise Refused(f"this node has {limits.PROXIES} proxies, the most there may be")
+            raise Refused(f"this node has {limits.PROXIES} proxies, which is the maximum")
         self._toxics.pop(definition.name, None)
         await self._plan(definition, persist=persist)
 

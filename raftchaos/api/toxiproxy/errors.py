@@ -94,7 +94,7 @@ def fields_of(value: Any, subject: str = "the body") -> Json:
     Unknown fields are not an error. Raise UsageError if the value is not an object.
     """
     if not isinstance(value, dict):
-        raise bad_body(f"{subject} is no object, expected one as {{...}}")
+        raise bad_body(f"{subject} is not an object, expected {{...}}")
     return {key.lower(): item for key, item in value.items() if item is not None}
 
 
@@ -120,7 +120,7 @@ def shown(value: Any) -> str:
 
 
 def _no_number(constant: str) -> NoReturn:
-    raise ValueError(f"{constant} is no JSON number")
+    raise ValueError(f"{constant} is not a JSON number")
 
 
 def _deeper_than(value: Any, depth: int) -> bool:

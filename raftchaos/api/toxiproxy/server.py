@@ -110,8 +110,8 @@ class ToxiproxyServer:
         except (ConnectionResetError, TimeoutError):
             raise
         except Exception:  # This is a bug. The traceback goes to the log, not to the client.
-            log.exception("the answer to %s %s failed", request.method, request.path)
-            return _error("the peer failed to answer; its log has the details", 500)
+            log.exception("the request %s %s failed", request.method, request.path)
+            return _error("the peer failed to handle the request; its log has the details", 500)
 
     # ---- Handlers
 

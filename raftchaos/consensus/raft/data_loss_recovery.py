@@ -110,7 +110,7 @@ class DataLossRecovery:
                 f"{state.name} runs as the only voter, but {peer} knows that the members have changed since then: "
                 "this data directory was restored from an older backup",
                 hint="keep a copy of the data directory, remove the node, and let it join again with an empty one; if "
-                "the others are no majority without it, run `raftchaos node force-new-cluster` on one of them first",
+                "the others have no majority without it, run `raftchaos node force-new-cluster` on one of them first",
             )
         self.report_data_loss(f"it is the only voter in its own log, but {peer} knows of later members")
 
@@ -180,7 +180,7 @@ class DataLossRecovery:
         if not needs_new_cluster(len(self._state.configuration.voters), len(recovering)):
             return False
         logger.error(
-            "the cluster cannot continue: %s restored from a backup, and the other voters are no majority. Stop all "
+            "the cluster cannot continue: %s restored from a backup, and the other voters have no majority. Stop all "
             "peers and run `raftchaos node force-new-cluster` on the one with the newest data",
             f"{', '.join(sorted(recovering))} {'was' if len(recovering) == 1 else 'were'}",
         )

@@ -328,7 +328,7 @@ class TcpNetwork:
         """
         may_be_outdated = self._listener.leader is None
         if connection.peer not in (None, peer.name):
-            raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} answered")
+            raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} responded")
         if peer.name not in self.addresses:
             if not may_be_outdated or len(self.connections.keys() - self.addresses.keys()) >= limits.NODES:
                 raise HandshakeRefused(handshake.NOT_A_MEMBER)

@@ -129,7 +129,7 @@ def spend_join_token(transaction: Draft, command: commands.SpendJoinToken) -> An
             hint=hint,
         )
     if not is_name(command.name) or not 0 < len(command.directory) <= 2 * limits.NAME:
-        return answers.refuse(answers.USAGE, "found a bad name of a node, or a bad id of a data directory")
+        return answers.refuse(answers.USAGE, "invalid node name or data directory id")
     used_token = replace(token, spent_by=command.name, spent_directory=command.directory)
     transaction.access = replace(transaction.access, joins={**transaction.access.joins, command.id: used_token})
     return answers.ok()
@@ -138,9 +138,9 @@ def spend_join_token(transaction: Draft, command: commands.SpendJoinToken) -> An
 def trust_authority(transaction: Draft, command: commands.TrustAuthority) -> Answer:
     """Trust an additional CA or, with `only`, this CA alone, as a new cluster does."""
     if len(command.fingerprint) != _FINGERPRINT or not _HEXADECIMAL.issuperset(command.fingerprint):
-        return answers.refuse(answers.USAGE, "found no fingerprint of a CA")
+        return answers.refuse(answers.USAGE, "invalid CA fingerprint")
     if not 0 < len(command.certificate) <= limits.AUTHORITY or not command.certificate.isascii():
-        return answers.refuse(answers.USAGE, "found no certificate of a CA")
+        return answers.refuse(answers.USAGE, "invalid CA certificate")
     access = transaction.access
     authority = TrustedAuthority(command.fingerprint, command.certificate)
     event_data = {"fingerprint": command.fingerprint, "change": "trusted"}
@@ -156,7 +156,7 @@ def trust_authority(transaction: Draft, command: commands.TrustAuthority) -> Ans
     if command.fingerprint in access.authorities:
         return answers.ok(existing=True)
     if access.signer == list(access.authorities)[-1] and len(access.authorities) > 1:
-        return answers.refuse(answers.CONFLICT, "the last change of the CA is not finished", hint=_ROTATION)
+        return answers.refuse(answers.CONFLICT, "the previous CA rotation has not finished", hint=_ROTATION)
     # A rotation whose CA does not sign yet is restarted, because that CA's key may be lost.
     current_signer = {access.signer: access.authorities[access.signer]}
     transaction.access = replace(access, authorities={**current_signer, authority.fingerprint: authority})
@@ -186,7 +186,9 @@ def drop_authority(transaction: Draft, command: commands.DropAuthority) -> Answe
     if command.fingerprint not in access.authorities:
         return answers.ok(existing=False)
     if command.fingerprint == access.signer:
-        return answers.refuse(answers.REFUSED, "this CA signs", hint="`raftchaos ca rotate` makes a new one")
+        return answers.refuse(
+            answers.REFUSED, "this CA still signs certificates", hint="`raftchaos ca rotate` makes a new one"
+        )
     lagging_nodes = [name for name in sorted(transaction.nodes) if not _issued(transaction, name, access.signer)]
     if lagging_nodes:
         return answers.refuse(
@@ -202,7 +204,9 @@ def report_identity(transaction: Draft, command: commands.ReportIdentity) -> Ans
     """Record which CAs a node trusts, and which one issued its certificate."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
-        return answers.refuse(answers.NOT_FOUND, f"this start of {answers.quoted(command.name)} is not registered")
+        return answers.refuse(
+            answers.NOT_FOUND, f"this incarnation of {answers.quoted(command.name)} is not registered"
+        )
     trusted_fingerprints = set(transaction.access.authorities)
     trusts = tuple(sorted(trusted_fingerprints.intersection(command.trusts)))
     issuer = command.issuer if command.issuer in trusted_fingerprints else ""
@@ -265,8 +269,8 @@ def _make_room(tokens: dict[str, _Token], max_valid: int) -> None:
 
 def _wrong_token(token_id: str, digest: bytes, seconds: float) -> str:
     checks: list[tuple[Any, str]] = [
-        (len(token_id) == _ID and _HEXADECIMAL.issuperset(token_id), "found a bad id of a token"),
-        (len(digest) == _DIGEST, "found a hash or key of a token that does not have 32 bytes"),
+        (len(token_id) == _ID and _HEXADECIMAL.issuperset(token_id), "invalid token id"),
+        (len(digest) == _DIGEST, "invalid token hash or key, expected 32 bytes"),
         (
             0 < seconds <= limits.TOKEN_LONGEST,
             f"found a lifetime of {seconds:g} s, at most {limits.TOKEN_LONGEST:g} s are allowed",

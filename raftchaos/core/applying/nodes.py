@@ -57,7 +57,7 @@ def admit_node(transaction: Draft, command: commands.AdmitNode) -> Answer:
             hint="start it with an empty data directory (--data-dir)",
         )
     if len(transaction.nodes) >= limits.NODES:
-        return answers.refuse(answers.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, the most there may be")
+        return answers.refuse(answers.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum")
     node = Node(
         name=command.name,
         incarnation=0,
@@ -68,7 +68,7 @@ def admit_node(transaction: Draft, command: commands.AdmitNode) -> Answer:
         reasons=("it has not started as a member yet",),
     )
     if admission.used(transaction.base) + admission.node_size(node) > limits.SNAPSHOT_WORKING:
-        return answers.refuse(answers.REFUSED, f"the replicated state has no room for {command.name}")
+        return answers.refuse(answers.REFUSED, f"the replicated state has no space for {command.name}")
     transaction.nodes.put(node.name, node)
     remember_key(transaction, command.name, command.key)
     return answers.ok()
@@ -83,7 +83,7 @@ def register_node(transaction: Draft, command: commands.RegisterNode) -> Answer:
     if existing is None:
         if len(transaction.nodes) >= limits.NODES:
             return answers.refuse(
-                answers.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, the most there may be"
+                answers.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum"
             )
     elif existing.directory != command.directory:
         return _name_taken(command.name)
@@ -92,7 +92,7 @@ def register_node(transaction: Draft, command: commands.RegisterNode) -> Answer:
             return answers.ok(incarnation=existing.incarnation, existing=True)
         return answers.refuse(
             answers.CONFLICT,
-            f"a newer start of {command.name} is registered: {existing.incarnation}, this is {command.incarnation}",
+            f"incarnation {command.incarnation} of {command.name} was superseded by {existing.incarnation}",
             hint="two peers run from copies of one data directory; stop one of them",
         )
     node = _node(command, existing)
@@ -112,7 +112,7 @@ def register_node(transaction: Draft, command: commands.RegisterNode) -> Answer:
         extra_bytes = admission.node_size(node) - (admission.node_size(existing) if existing else 0)
         if extra_bytes > admission.free(transaction.base):
             return answers.refuse(
-                answers.REFUSED, f"no room for {command.name}: its record takes {extra_bytes} more bytes"
+                answers.REFUSED, f"no space for {command.name}: its record takes {extra_bytes} more bytes"
             )
     transaction.nodes.put(node.name, node)
     data = {"incarnation": node.incarnation, "version": node.version}
@@ -129,11 +129,11 @@ def update_proxies(transaction: Draft, command: commands.UpdateProxies) -> Answe
         return _no_incarnation(command.name, command.incarnation)
     name_lists = command.proxies, command.called
     if not all(len(names) <= limits.PROXIES and all(map(is_proxy_name, names)) for names in name_lists):
-        return answers.refuse(answers.USAGE, f"found bad names of proxies, or more than {limits.PROXIES}")
+        return answers.refuse(answers.USAGE, f"found invalid proxy names, or more than {limits.PROXIES} proxies")
     updated = replace(node, proxies=tuple(sorted(set(command.proxies))), called=tuple(sorted(set(command.called))))
     extra_bytes = admission.node_size(updated) - admission.node_size(node)
     if extra_bytes > 0 and extra_bytes > admission.free(transaction.base):
-        return answers.refuse(answers.REFUSED, "the replicated state has no room for more proxies")
+        return answers.refuse(answers.REFUSED, "the replicated state has no space for more proxies")
     transaction.nodes.put(node.name, updated)
     return answers.ok()
 
@@ -333,4 +333,6 @@ def _no_node(name: str) -> Answer:
 
 
 def _no_incarnation(name: str, incarnation: int) -> Answer:
-    return answers.refuse(answers.NOT_FOUND, f"start {incarnation} of {answers.quoted(name)} is not the registered one")
+    return answers.refuse(
+        answers.NOT_FOUND, f"incarnation {incarnation} of {answers.quoted(name)} is not the registered one"
+    )

@@ -124,7 +124,7 @@ def run_active(transaction: Draft, command: commands.RunActive) -> Answer:
     if run is None:
         return _no_run(command.run)
     if (run.node, run.incarnation) != (command.node, command.incarnation):
-        return answers.refuse(answers.REFUSED, f"the run was not granted to this start of {command.node}")
+        return answers.refuse(answers.REFUSED, f"the run was not granted to this incarnation of {command.node}")
     if run.status is RunStatus.ACTIVE:
         return answers.ok(existing=True)
     if run.status is not RunStatus.GRANTED:
@@ -146,7 +146,7 @@ def run_finished(transaction: Draft, command: commands.RunFinished) -> Answer:
         or command.incarnation < reported_run.incarnation
         or not reported_run.incarnation
     ):
-        return answers.refuse(answers.REFUSED, f"the run was not granted to this start of {command.node}")
+        return answers.refuse(answers.REFUSED, f"the run was not granted to this incarnation of {command.node}")
     if command.status not in transitions.REPORTED:
         return answers.refuse(answers.USAGE, f"{answers.quoted(command.status)} is not a final status of a run")
     status = RunStatus(command.status)
@@ -180,7 +180,9 @@ def _not_allowed(transaction: Draft, task: Task, run: Run, command: commands.Sta
     if transaction.halts:
         return answers.refuse(answers.HALTED, "the cluster is halted")
     if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
-        return answers.refuse(answers.REFUSED, f"this start of {answers.clip(command.node, 80)} is not registered")
+        return answers.refuse(
+            answers.REFUSED, f"this incarnation of {answers.clip(command.node, 80)} is not registered"
+        )
     if node.status is not NodeStatus.ACTIVE:
         return answers.refuse(answers.REFUSED, f"{node.name} is {node.status}", retryable=True)
     if node.drained:
@@ -216,7 +218,7 @@ def _not_next(progress: Progress, run: RunId, seconds: float) -> str:
         return "its node is not a target"
     slot = slot_of(task, run)
     if slot not in slots(task, run.step, run.iteration):
-        return "the task has no such place"
+        return "the task has no such slot"
     attempts = progress.attempts(run.step, slot)
     if attempts and not attempts[-1].ended:
         return f"{attempts[-1].id} has not ended"

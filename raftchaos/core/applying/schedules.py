@@ -37,11 +37,11 @@ def save(transaction: Draft, command: commands.SaveSchedule) -> Answer:
     existing = transaction.schedules.get(schedule.name)
     if existing is None and len(transaction.schedules) >= limits.SCHEDULES:
         return answers.refuse(
-            answers.REFUSED, f"there are {len(transaction.schedules)} schedules, the most there may be"
+            answers.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
         )
     if existing is None and not schedule.next_ms:  # An existing schedule may already have had its only firing.
-        message = f"the schedule {schedule.name} would never run: its only time is over"
-        return answers.refuse(answers.REFUSED, message, hint="choose a time to come")
+        message = f"the schedule {schedule.name} would never run: its only start time is in the past"
+        return answers.refuse(answers.REFUSED, message, hint="choose a time in the future")
     orchestration = schedule.orchestration
     nodes = transaction.base.nodes
     refusals = admission.for_others(nodes, targeting.choose(nodes, orchestration).names, orchestration)
@@ -51,7 +51,7 @@ def save(transaction: Draft, command: commands.SaveSchedule) -> Answer:
     extra_bytes = admission.schedule_size(schedule) - (0 if existing is None else admission.schedule_size(existing))
     if extra_bytes > admission.free(transaction.base):
         return answers.refuse(
-            answers.REFUSED, f"the replicated state has no room for {extra_bytes} bytes of a schedule"
+            answers.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of a schedule"
         )
     firings = _newest(transaction, existing.firings if existing is not None else (), schedule.history_limit)
     transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
@@ -135,8 +135,8 @@ def _unwanted(transaction: Draft, schedule: Schedule) -> str:
     """Return why the owner's token no longer allows the schedule to start tasks, or an empty string."""
     if not schedule.by_token or is_good(transaction, schedule.token):
         return ""
-    remedy = f"`raftchaos schedule resume {schedule.name}` by an operator continues it"
-    return f"the token of {schedule.saved_by}, who wants it, was revoked or has expired; {remedy}"
+    remedy = f"an operator can resume it with `raftchaos schedule resume {schedule.name}`"
+    return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
 
 
 def _newest(transaction: Draft, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
@@ -155,7 +155,7 @@ def add_freeze(transaction: Draft, command: commands.AddFreeze) -> Answer:
     others = [other for key, other in transaction.freezes.items() if key != freeze.id]
     unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
     if unexpired_count >= limits.FREEZES:
-        return answers.refuse(answers.REFUSED, f"there are {unexpired_count} freezes, the most there may be")
+        return answers.refuse(answers.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
     # Eviction waits this long because a clock that is temporarily ahead makes all freezes seem over.
     if len(others) >= 2 * limits.FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)

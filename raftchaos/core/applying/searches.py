@@ -61,7 +61,7 @@ def end_search(transaction: Draft, command: commands.EndSearch) -> Answer:
     if task.searched.over:
         return answers.ok(task=task.id, existing=True)
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or not command.reason:
-        return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or is no search")
+        return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or is not an exploration")
     reason = answers.clip(command.reason, limits.RUN_REASON)
     exploration_state = replace(
         task.searched, over=reason, absent=absent(task.orchestration.explore, transaction.runs_of(task.id))

@@ -90,14 +90,14 @@ def approve_task(transaction: Draft, command: commands.ApproveTask) -> Answer:
     if task.approved_by:
         return answers.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is not TaskStatus.AWAITING_APPROVAL:
-        return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and waits for no approval")
+        return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and is not waiting for approval")
     approver = transaction.context.caller.name if transaction.context.caller else ""
     impersonation = task.orchestration.mandate
     if approver in ("", task.submitted_by, impersonation and impersonation.user):
         return answers.refuse(
             answers.REFUSED,
             f"the task {task.id} was submitted by {answers.quoted(task.submitted_by)}, and needs another person",
-            hint="someone else approves it, with a token of their own (`raftchaos token create`)",
+            hint="another person must approve it with their own token (`raftchaos token create`)",
         )
     if freeze_refusal := admission.frozen(transaction.base, transaction.context.wall_ms):
         return freeze_refusal
@@ -145,7 +145,7 @@ def pause_task(transaction: Draft, command: commands.PauseTask) -> Answer:
     extra_bytes = admission.pause_growth(task, (run for run in runs if not run.ended))
     if extra_bytes > admission.free(transaction.base):
         return answers.refuse(
-            answers.REFUSED, f"the replicated state has no room for {extra_bytes} bytes of new attempts"
+            answers.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of new attempts"
         )
     transaction.move_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + extra_bytes)
     stop_runs(transaction, task.id, command.kind, reasons.PAUSED)
@@ -192,7 +192,7 @@ def replace_pods(transaction: Draft, command: commands.ReplacePods) -> Answer:
     existing_run_bytes = sum(admission.run_size(updated, run.id.step) for run in progress.runs)
     extra_bytes = max(admission.reserve(updated, transaction.base.nodes) + existing_run_bytes - task.reserved, 0)
     if extra_bytes > admission.free(transaction.base):
-        return answers.refuse(answers.REFUSED, f"the replicated state has no room for {extra_bytes} bytes of new runs")
+        return answers.refuse(answers.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of new runs")
     transaction.tasks.put(task.id, replace(updated, reserved=task.reserved + extra_bytes))
     return answers.ok(task=task.id)
 

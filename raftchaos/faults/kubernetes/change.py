@@ -24,7 +24,7 @@ P = TypeVar("P", bound=Parameters)
 Values = Mapping[str, Any]
 """The values of a resource's fields by JSON pointer. None stands for an absent field."""
 
-NOWHERE: Final = "this peer is on no node (apply deploy/kubernetes/nodes)"
+NOWHERE: Final = "this peer does not run on a Kubernetes node (apply deploy/kubernetes/nodes)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +155,7 @@ def found_pod(server: Kubernetes, pod: Pod) -> Json:
             raise
         resource = {"metadata": {"uid": ""}}
     if resource["metadata"]["uid"] != pod.uid:
-        raise NotFound(f"the pod {pod} is gone", hint=InspectWith("kubectl get pods", "what has taken its place"))
+        raise NotFound(f"the pod {pod} is gone", hint=InspectWith("kubectl get pods", "its replacement"))
     return resource
 
 

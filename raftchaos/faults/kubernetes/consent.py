@@ -43,7 +43,7 @@ Address = IPv4Address | IPv6Address
 
 _SEEN: Final = frozenset({"alert", "health", "prometheus", "traffic"})
 """The probes that only read data which monitoring or the peers have already collected."""
-_OTHERS: Final = "say more exactly what is meant"
+_OTHERS: Final = "narrow the selection"
 _FILE: Final = "kubernetes.io/config.hash"
 """The annotation with the ID that a static pod has on its node in place of its UID."""
 
@@ -168,10 +168,12 @@ def _check_user(server: Kubernetes, impersonation: Mandate, namespaces: Collecti
     for namespace in sorted(namespaces):
         if impersonation.within and namespace != impersonation.within:
             home = impersonation.within
-            message = f"nobody knows who has applied it, so it may reach nothing outside of the namespace {home}"
+            message = f"it is unknown who applied it, so it may not affect anything outside the namespace {home}"
             raise Refused(message, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
         if impersonation.user and not is_allowed(server.ask("POST", REVIEWS, review_of(impersonation, namespace))):
-            raise Refused(may_not(impersonation.user, namespace), hint="ask who manages the roles of Kubernetes")
+            raise Refused(
+                may_not(impersonation.user, namespace), hint="contact the administrator of your Kubernetes roles"
+            )
 
 
 def _pods(server: Kubernetes, radius: Touched, node: str, step: ResolvedStep) -> Iterator[Json]:

@@ -56,7 +56,7 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
     except ApiServerFailed as error:
         # An API server that is starting also responds with 404, but does not name the missing resource.
         if error.status != _DIFFERS and not (error.status == GONE and f'"{step["name"]}" not found' in str(error)):
-            raise RevertFailed(f"{step['path']} cannot be changed back: {error}") from None
+            raise RevertFailed(f"{step['path']} cannot be restored: {error}") from None
         counters = {}
     try:
         server.ask("DELETE", f"{_place()}/{step['note']}")

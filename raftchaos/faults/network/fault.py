@@ -289,7 +289,7 @@ class RulesFault(CatalogueFault[P], Generic[P]):
         except PlaceGone as error:
             raise NotFound(str(error)) from None
         except CommandFailed as error:
-            raise InjectionFailed(f"nftables did not take the rules: {error}") from None
+            raise InjectionFailed(f"nftables rejected the rules: {error}") from None
 
     @staticmethod
     async def _stop_watch(injection: Use) -> None:

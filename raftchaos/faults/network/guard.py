@@ -61,8 +61,8 @@ def check(
     for address, port in cluster:
         if _touches(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
             raise Refused(
-                f"the fault would cut this peer off from its own cluster: it touches what {address} and this peer say "
-                f"to each other (port {port})",
+                f"the fault would cut this peer off from its own cluster: it affects its traffic with {address} "
+                f"(port {port})",
                 hint=HINT,
             )
 

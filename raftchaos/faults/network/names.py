@@ -71,8 +71,8 @@ def _networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:
 
 def _unknown(name: str, error: Exception) -> NotFound:
     return NotFound(
-        f"the host name {name} cannot be looked up: {str(error) or 'no answer in time'}",
-        hint="write its address, or see that this node can resolve it",
+        f"the host name {name} cannot be looked up: {str(error) or 'no response in time'}",
+        hint="write its address, or make sure that this node can resolve it",
     )
 
 
@@ -126,4 +126,4 @@ class NameWatch:
                 await self._tell([*self._known, *new_addresses])
                 self._known.update(dict.fromkeys(new_addresses))
             except RaftchaosError as error:  # The fault keeps its addresses, and the next round retries.
-                log.warning("could not take up the new addresses of %s: %s", ", ".join(self._names), error)
+                log.warning("could not apply the new addresses of %s: %s", ", ".join(self._names), error)

@@ -139,7 +139,7 @@ def delete(table: str, names: Sequence[str]) -> dict[str, str]:
         to_delete -= failures.keys()
         if not errors and batch == existing:
             return failures
-    raise CommandFailed("nftables is changed all the time")
+    raise CommandFailed("the nftables ruleset keeps changing")
 
 
 def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:

@@ -74,7 +74,7 @@ def named(name: str) -> Place:
     path = f"{NAMED}/{name}"
     status = _found(path)
     if status.st_dev != os.stat(_OWN).st_dev:
-        raise PlaceGone(f"{path} is an empty file and no network namespace, as this process sees it")
+        raise PlaceGone(f"{path} is an empty file and not a network namespace, as this process sees it")
     return Place(status.st_ino, path)
 
 

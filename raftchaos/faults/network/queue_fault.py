@@ -97,7 +97,7 @@ class QueueFault(RulesFault[P], Generic[P]):
         except ForeignQueue as error:
             raise _taken(interface, error) from None
         except CommandFailed as error:
-            raise InjectionFailed(f"the interface {interface} did not take the queue: {error}") from None
+            raise InjectionFailed(f"the interface {interface} rejected the queueing discipline: {error}") from None
 
     async def lost(self) -> Lost:
         """Return the injections whose rules or qdisc have disappeared."""
@@ -128,11 +128,11 @@ class QueueFault(RulesFault[P], Generic[P]):
         except ForeignQueue as error:
             raise _taken(interface, error) from None
         except (CommandFailed, PlaceGone) as error:
-            raise Refused(f"the interface {interface} cannot be looked at: {error}") from None
+            raise Refused(f"the interface {interface} cannot be inspected: {error}") from None
 
 
 def _taken(interface: str, error: ForeignQueue) -> Refused:
     return Refused(
-        f"the interface {interface} has a queueing discipline of this host's own ({error}), which is never replaced",
+        f"the interface {interface} already has a custom queueing discipline ({error}), which is never replaced",
         hint="use another interface, the fault of the proxy, or direction: incoming where the fault has it",
     )

@@ -42,7 +42,7 @@ def place_of(selection: Namespace | None) -> Place:
         raise NotFound(str(error), hint="`ip netns list` shows those with names; or give a pid") from None
     except PermissionError:
         raise Refused(
-            f"this peer may not look at the network namespace of process {pid}: it lacks the capability CAP_SYS_PTRACE",
+            f"this peer may not inspect the network namespace of process {pid}: it lacks the capability CAP_SYS_PTRACE",
             hint="start the peer as root",
         ) from None
     if net_namespace.own and selection.container is not None:
@@ -72,7 +72,7 @@ def _place_of_pod(pod: Pod) -> Place:
         uses_host_network = uses_host_network or namespace.inode == place_of(Namespace(pid=1)).inode
     if uses_host_network:
         raise Refused(
-            f"the pod {pod} uses the network of its node (hostNetwork): the fault would be one of the whole node",
+            f"the pod {pod} uses the network of its node (hostNetwork): the fault would affect the whole node",
             hint="choose other pods, or a fault of processes",
         )
     return replace(namespace, pod=str(pod))
@@ -88,7 +88,7 @@ def indexes(namespace: Place) -> dict[str, int]:
     try:
         return {name: index for index, name in places.inside(namespace, socket.if_nameindex)}
     except (CommandFailed, PlaceGone) as error:
-        raise Refused(f"the network namespace {namespace.path} cannot be looked at: {error}") from None
+        raise Refused(f"the network namespace {namespace.path} cannot be inspected: {error}") from None
 
 
 def check_interface(namespace: Place, name: str) -> None:
@@ -129,7 +129,7 @@ def way_out(namespace: Place, hosts: Sequence[Network]) -> list[str]:
         available = ", ".join(interfaces(namespace))
         raise UsageError(
             "no interface is named, and no route says which one is meant",
-            hint=f"say which interface; there are: {available}",
+            hint=f"name an interface; there are: {available}",
         )
     return devices
 
@@ -181,5 +181,5 @@ def _ask(namespace: Place, *arguments: str) -> list[dict[str, Any]]:
     try:
         entries = json.loads(places.run(namespace, ["ip", "-j", *arguments]) or "[]")
     except (CommandFailed, PlaceGone, ValueError) as error:
-        raise Refused(f"the network namespace {namespace.path} cannot be looked at: {error}") from None
+        raise Refused(f"the network namespace {namespace.path} cannot be inspected: {error}") from None
     return [entry for entry in entries if isinstance(entry, dict)]

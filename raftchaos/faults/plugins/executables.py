@@ -70,7 +70,7 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
         raise RevertFailed(f"the plug-in cannot revert its fault: {problem}")
     exit_code, output = _run(path, environment(step))
     if exit_code != 0:
-        raise RevertFailed(f"{path} ended with exit code {exit_code}: {(output or 'it said nothing').splitlines()[-1]}")
+        raise RevertFailed(f"{path} ended with exit code {exit_code}: {(output or 'no output').splitlines()[-1]}")
     return counts_of(output)
 
 

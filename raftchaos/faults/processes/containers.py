@@ -90,7 +90,7 @@ def engine_list(socket_path: str) -> dict[str, str]:
     endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
     response = fetch(endpoint, "GET", "/containers/json", timeout=_RUNTIME_ANSWER, max_bytes=_RUNTIME_LIST)
     if response.status != 200:
-        raise ValueError(f"it answered {response.status} with {len(response.body)} bytes")
+        raise ValueError(f"it returned {response.status} with {len(response.body)} bytes")
     return of_engine(json.loads(response.body))
 
 
@@ -99,4 +99,4 @@ def of_engine(entries: Sequence[Any]) -> dict[str, str]:
     try:
         return {str(name).lstrip("/"): str(entry["Id"]) for entry in entries for name in entry["Names"]}
     except (KeyError, TypeError, AttributeError) as error:
-        raise ValueError(f"it answered something that is no list of containers: {error!r}") from None
+        raise ValueError(f"its response is not a list of containers: {error!r}") from None

@@ -95,14 +95,14 @@ def guarded(matches: Sequence[Process], own_pids: Collection[int], description: 
     if own_processes:
         raise Refused(
             f"{description} matches this peer itself: process {own_processes[0]}",
-            hint="say more exactly which processes are meant; a peer never harms its own",
+            hint="narrow the selection of processes; a peer never harms its own",
         )
     if selected[0].pid == 1:
         raise Refused(f"{description} matches PID {selected[0]} (init)", hint="it is never touched")
     if len(selected) > limits.RUN_TARGETS:
         raise Refused(
             f"{description} matches {len(selected)} processes, expected at most {limits.RUN_TARGETS}",
-            hint="say more exactly which processes are meant",
+            hint="narrow the selection of processes",
         )
     return selected
 

@@ -54,7 +54,9 @@ def _show(unit: str) -> dict[str, str]:
     try:
         completed = starting.run(command, timeout=_TIMEOUT)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Refused(f"systemd does not answer about {unit}: {error}") from None
+        raise Refused(f"systemd did not respond to a query about {unit}: {error}") from None
     if completed.returncode != 0:
-        raise Refused(f"systemd says nothing about {unit}: {completed.stderr.strip() or completed.returncode}")
+        raise Refused(
+            f"systemd returned no information about {unit}: {completed.stderr.strip() or completed.returncode}"
+        )
     return dict(line.split("=", 1) for line in completed.stdout.splitlines() if "=" in line)

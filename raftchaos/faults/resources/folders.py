@@ -30,7 +30,7 @@ def writable(path: str) -> str:
     try:
         real_path = os.path.realpath(path)
     except OSError as error:  # For example /proc/1/root, which not every user may read.
-        raise Refused(f"{path} cannot be looked at: {error.strerror}", hint="name the folder itself") from None
+        raise Refused(f"{path} cannot be inspected: {error.strerror}", hint="name the folder itself") from None
     if not os.path.isdir(real_path):
         actual = "a file" if os.path.exists(real_path) else "nothing"
         raise NotFound(f"found {actual} at {path}, expected a folder", hint="name a folder of this node")
@@ -40,13 +40,13 @@ def writable(path: str) -> str:
         flags = os.statvfs(real_path).f_flag
         size = disks.size(real_path)
     except OSError as error:
-        raise Refused(f"{path} cannot be looked at: {error.strerror}") from None
+        raise Refused(f"{path} cannot be inspected: {error.strerror}") from None
     if flags & os.ST_RDONLY or size == 0:
-        raise Refused(f"the file system of {path} takes no files", hint="name a folder on a disk")
+        raise Refused(f"the file system of {path} does not support creating files", hint="name a folder on a disk")
     if not os.access(real_path, os.W_OK | os.X_OK):
         raise Refused(
             f"this peer may not write to {path}: it lacks the permission, or the capability CAP_DAC_OVERRIDE",
-            hint="start the peer as root, or give its user the folder",
+            hint="start the peer as root, or make its user the owner of the folder",
         )
     if mount_point := disks.hidden(real_path):
         raise Refused(

@@ -90,7 +90,7 @@ class HelperFault(CatalogueFault[P], Generic[P]):
         for pod in node.pods:
             container_process = process(first_of(pods.processes_of(pod)))
             if container_process is None:  # Otherwise the peer's own cgroups would be measured.
-                raise NotFound(f"the pod {pod} has ended at this moment", hint="submit the task again")
+                raise NotFound(f"the pod {pod} has just ended", hint="submit the task again")
             with own_groups.beside(container_process.pid):
                 if not own_groups.joined():
                     raise Refused(f"found no control group of the pod {pod}", hint="start the peer with hostPID")

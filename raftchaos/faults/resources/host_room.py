@@ -48,7 +48,7 @@ def check_processes(workers: int) -> None:
         raise Refused(
             f"{headroom} more processes and threads can be started here, of which {limits.FAULT_PROCESSES_LEFT} are to "
             f"stay free: {workers} workers are too many",
-            hint="ask for fewer workers, or raise the limit (pids.max of the control group, TasksMax= of the unit)",
+            hint="use fewer workers, or raise the limit (pids.max of the control group, TasksMax= of the unit)",
         )
 
 

@@ -27,7 +27,7 @@ def device_of(path: str) -> str:
         major, minor = _source_of(f"{major}:{minor}")
     block = Path(f"/sys/dev/block/{major}:{minor}")
     if not block.exists():
-        raise ValueError("no disk is below it")
+        raise ValueError("it is not backed by a disk")
     if (block / "partition").exists():
         return (block.resolve().parent / "dev").read_text().strip()
     return f"{major}:{minor}"
@@ -82,4 +82,4 @@ def _source_of(number: str) -> tuple[int, int]:
         if fields[2] == number and source.startswith("/dev/") and os.path.exists(source):
             device_number = os.stat(source).st_rdev
             return os.major(device_number), os.minor(device_number)
-    raise ValueError("it is on no disk (a file system in memory, or of the network)")
+    raise ValueError("it is not on a disk (it is an in-memory or network file system)")

@@ -41,7 +41,7 @@ def end(step: dict[str, Any]) -> dict[str, int]:
         groups.remove(str(step["cgroup"]))
         _remove(str(folder))
     except OSError as error:
-        raise RevertFailed(f"what a load has made cannot be removed: {error}") from None
+        raise RevertFailed(f"the files of a load cannot be removed: {error}") from None
     return effect
 
 

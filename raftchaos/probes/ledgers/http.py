@@ -116,7 +116,7 @@ class Http(Store):
             max_name_length = len(self._filled(RECORD, 10**9))
             async for data in response.content.iter_any():
                 if response.content.total_bytes > _LEDGER_ANSWER:
-                    raise Refusal(f"its answer has more than {_LEDGER_ANSWER} bytes")
+                    raise Refusal(f"its response has more than {_LEDGER_ANSWER} bytes")
                 *parts, tail = self._names.split(tail + data)
                 mentions.update(mentioned for mentioned in map(int, parts[1::2]) if mentioned in counted_numbers)
                 tail = tail[-max_name_length:]  # A name may continue in the next chunk.

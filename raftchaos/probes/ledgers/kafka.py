@@ -61,7 +61,7 @@ class _Answer:
 
     def take(self, count: int) -> bytes:
         if count > self.left:
-            raise Refusal("it does not answer as Kafka does")
+            raise Refusal("it does not speak the Kafka protocol")
         start = self._at
         self._at = self._at + max(0, count)
         return self._data[start : self._at]

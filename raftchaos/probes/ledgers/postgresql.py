@@ -96,7 +96,7 @@ class PostgreSql(Spoken):
         elif auth_code == _SASL and _SCRAM_MECHANISM.encode() in data.split(b"\0"):
             await _authenticate_with_scram(connection, self.password)
         elif auth_code != _OK:
-            raise Refusal("it asks for another login than a password")
+            raise Refusal("it requires an authentication method other than a password")
 
 
 async def _authenticate_with_scram(connection: Line, password: str) -> None:
@@ -118,7 +118,7 @@ async def _authenticate_with_scram(connection: Line, password: str) -> None:
     except ScramException as error:
         raise Refusal(f"its SCRAM challenge is not valid: {error}") from error
     if int(client.iterations) > _MAX_SCRAM_ITERATIONS:
-        raise Refusal(f"its SCRAM challenge is not valid: it asks for more than {_MAX_SCRAM_ITERATIONS} iterations")
+        raise Refusal(f"its SCRAM challenge is not valid: it requires more than {_MAX_SCRAM_ITERATIONS} iterations")
     _send(connection, b"p", client.get_client_final().encode())
 
     try:
@@ -153,7 +153,7 @@ async def _asked(connection: Line) -> tuple[int, bytes]:
     """Return the code and the payload of the server's next authentication request."""
     message_type, body = await _message(connection)
     if message_type != b"R":
-        raise Refusal("it does not answer as PostgreSQL does")
+        raise Refusal("it does not speak the PostgreSQL protocol")
     return int.from_bytes(body[:4]), body[4:]
 
 
@@ -171,4 +171,4 @@ async def _rows(connection: Line) -> list[int]:
             return rows
         if message_type == b"D":  # DataRow
             rows.append(number_in(body[_FIRST_COLUMN_OFFSET:]))
-    raise Refusal(f"its answer has more than {2 * limits.LEDGER_WRITES} rows")
+    raise Refusal(f"its response has more than {2 * limits.LEDGER_WRITES} rows")

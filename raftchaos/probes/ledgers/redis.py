@@ -31,7 +31,7 @@ class Redis(Spoken):
         while len(numbers) <= 2 * limits.LEDGER_WRITES:
             page = await self._do(("LRANGE", self.book, len(numbers), len(numbers) + _PAGE - 1))
             if not isinstance(page, list):
-                raise Refusal("it answers LRANGE with no list")
+                raise Refusal("its reply to LRANGE is not a list")
             numbers += (number_in(element or b"0") for element in page)
             if len(page) < _PAGE:
                 return numbers
@@ -108,7 +108,7 @@ async def _answer(connection: Line, *, in_array: bool = False) -> Any:
     """Read one reply in the Redis protocol (RESP). `in_array` is true for the elements of an array."""
     header = await connection.reader.readline()
     if not header.endswith(b"\r\n"):
-        raise ConnectionError("the connection ended without an answer")
+        raise ConnectionError("the connection ended without a response")
     type_byte = header[:1]
     text = header[1:-2]
     if type_byte in b"+:" and not in_array:
@@ -121,4 +121,4 @@ async def _answer(connection: Line, *, in_array: bool = False) -> Any:
         return (await connection.take(int(text) + 2))[:-2]
     if type_byte == b"*" and text.isdigit() and int(text) <= _PAGE and not in_array:
         return [await _answer(connection, in_array=True) for _ in range(int(text))]
-    raise Refusal("it does not answer as Redis does")
+    raise Refusal("it does not speak the Redis protocol")

@@ -106,7 +106,7 @@ class Line(NamedTuple):
         try:
             return await self.reader.readexactly(count)
         except asyncio.IncompleteReadError:
-            raise ConnectionError("the connection ended without an answer") from None
+            raise ConnectionError("the connection ended without a response") from None
 
 
 class Spoken(Store):

@@ -275,7 +275,7 @@ class InMemoryReplica:
 
     def _check_leads(self) -> None:
         if not self._leads():
-            raise Conflict(f"{self.name} does not lead; {self._leader() or 'no known peer'} does")
+            raise Conflict(f"{self.name} is not the leader; {self._leader() or 'no known peer'} does")
 
     async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
         """See ReplicatedLog."""

@@ -194,7 +194,7 @@ class PodShop:
             try:
                 self.wait_on(task)
             except AssertionError:
-                if "were not on within" not in self.task(task)["reason"]:
+                if "were not active within" not in self.task(task)["reason"]:
                     raise
             else:
                 return task

@@ -93,7 +93,7 @@ def test_bad_questions_are_refused_with_what_to_do(cluster: Cluster) -> None:
         "trends/nonsense": (404, "expected one of total_events"),
         "trends/total_events?start=20&end=10": (400, "expected a start before its end"),
         "series/nonsense": (404, "expected one of total_events"),
-        "series/total_events?stepSeconds=1&start=0": (400, "shorter time or a longer step"),
+        "series/total_events?stepSeconds=1&start=0": (400, "shorter time range or a longer step"),
         "trends/total_events?start=now": (400, "expected seconds since 1970-01-01"),
         "forecasts/total_events?horizon=0": (400, "horizon"),
         "decompositions/total_events": (400, "at least 10 are needed"),

@@ -112,7 +112,7 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
         laptop.type(f"kill {pid_of(laptop.settings['listen'])}")
         log = laptop.folder / "state" / "raftchaos" / "shop" / "peer.log"
         wait_until(lambda: "shop has ended" in log.read_text(), 30, "the peer has ended")
-        assert f"let your service connect to {proxy['upstream']} again" in log.read_text()
+        assert f"point your service at {proxy['upstream']} again" in log.read_text()
 
 
 def test_a_port_that_is_taken_and_a_dependency_that_is_down_are_named(laptop: Laptop) -> None:
@@ -134,8 +134,8 @@ def test_a_port_that_is_taken_and_a_dependency_that_is_down_are_named(laptop: La
 
 def test_none_starts_where_a_cluster_was_named(laptop: Laptop) -> None:
     nobody = f"127.0.0.1:{free_port()}"
-    laptop.refused("no peer answered", f"{RUN} --peer {nobody}")
-    laptop.refused("no peer answered", f"RAFTCHAOS_PEER={nobody} {RUN}")
+    laptop.refused("no peer responded", f"{RUN} --peer {nobody}")
+    laptop.refused("no peer responded", f"RAFTCHAOS_PEER={nobody} {RUN}")
     login = laptop.folder / "config" / "raftchaos" / "contexts.json"
     login.parent.mkdir(mode=0o700, parents=True)
     login.write_text(json.dumps({"prod": {"peers": [nobody], "token": "", "authorities": ""}}))

@@ -166,7 +166,7 @@ def ended_for_want_of_an_upgrade(peer: MixedPeer, *said: str) -> None:
     assert peer.wait_exit() == 5, peer.output()
     for words in said:
         assert words in peer.output()
-    assert "a defect of raftchaos" not in peer.output()
+    assert "a bug in raftchaos" not in peer.output()
     assert "Traceback" not in peer.output()
 
 

@@ -136,7 +136,7 @@ def test_a_wrong_fingerprint_is_told_before_anything_is_said(cluster: Cluster, f
     wrong = new_join_token("0" * 64)
     assert_join_refused(join(cluster, "node-2", founder.api, wrong.text), "nothing was sent")
     mixed = f"{JOIN_PREFIX}.{good.fingerprint}.{wrong.text.split('.')[2]}"
-    assert_join_refused(join(cluster, "node-3", founder.api, mixed), "the join token is not known")
+    assert_join_refused(join(cluster, "node-3", founder.api, mixed), "the join token is unknown, has expired")
 
 
 class Impostor:

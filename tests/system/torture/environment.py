@@ -251,7 +251,7 @@ class Theatre:
             f"{machine.name} says: {line}"
             for machine in self.machines
             for line in machine.output().splitlines()
-            if "Traceback" in line or "a defect of raftchaos" in line or "is damaged" in line
+            if "Traceback" in line or "a bug in raftchaos" in line or "is damaged" in line
         ]
 
     def logs(self) -> str:

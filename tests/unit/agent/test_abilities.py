@@ -119,7 +119,7 @@ async def test_where_the_cluster_chooses_one_that_can_is_enough() -> None:
 async def test_a_target_that_is_active_and_silent_refuses_the_whole(at: str) -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
-        with pytest.raises(Refused, match="'s': b: it is active, but did not answer within"):
+        with pytest.raises(Refused, match="'s': b: it is active, but did not respond within"):
             await peers.check(document(), at)
         await peers.check(document(CoordinationMode.PEER_TO_PEER), at)
 
@@ -175,7 +175,7 @@ async def test_a_question_whose_answer_hangs_keeps_no_other_from_its_own() -> No
         hanging = asyncio.create_task(peers.abilities["a"].ask([ResolvedStep("hangs", "x", (), 1.0)], ["b"]))
         await asyncio.sleep(0.1)
         assert await peers.abilities["a"].ask(document().steps, ["b"]) == {"b": (Word("no"), DOES)}
-        assert "did not answer" in (await hanging)["b"][0].problem
+        assert "did not respond" in (await hanging)["b"][0].problem
 
 
 async def test_a_damaged_question_is_not_answered_and_stops_nothing() -> None:

@@ -80,7 +80,7 @@ async def test_the_end_of_a_peer_names_the_proxies_that_clients_use(tmp_path: Pa
     await proxies.open([(name, "127.0.0.1:0", UP, "", "") for name in ("called", "pooled", "unused")])
     called, pooled = await proxies.missed(["called"])
     assert called.startswith("the proxy called at 127.0.0.1:")
-    assert pooled.endswith(f"and 2 connections with it: let your service connect to {UP} again")
+    assert pooled.endswith(f"and 2 connections with it: point your service at {UP} again")
     proxies.close()
 
 

@@ -246,7 +246,7 @@ def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:
 async def test_a_question_that_is_too_large_is_refused(tmp_path: Path) -> None:
     analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # nothing runs it
     half = {"node-2": bytes(limits.PEERS_ANSWERS)}
-    with pytest.raises(TooLarge, match="'together' cannot be answered"):
+    with pytest.raises(TooLarge, match="'together' is too large"):
         await analyst.ask("together", answers=[half, half])
 
 

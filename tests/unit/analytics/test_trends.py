@@ -71,7 +71,7 @@ def test_a_constant_is_stable_for_sure() -> None:
 
 def test_a_mere_rhythm_is_not_called_a_constant() -> None:
     found = find_trend(Series.regular(0.0, 60.0, np.arange(700) % 7 + 40.0), "latency")
-    assert (found.direction, found.sentence) == ("stable", "latency only follows its rhythm, around 43")
+    assert (found.direction, found.sentence) == ("stable", "latency only follows its seasonal pattern, around 43")
 
 
 def test_autocorrelation_makes_no_trends() -> None:

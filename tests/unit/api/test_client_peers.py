@@ -78,7 +78,7 @@ async def test_a_schedule_whose_only_time_is_over_is_refused_unless_it_had_it(
     served: Served, document: Document
 ) -> None:
     once = {**document, "spec": {**document["spec"], "schedule": {"at": "2020-01-31T14:30"}}}
-    with pytest.raises(Refused, match="its only time is over"):
+    with pytest.raises(Refused, match="its only start time is in the past"):
         await served.client.save_schedule(once)
     later = {**document, "spec": {**document["spec"], "schedule": {"at": "2999-01-31T14:30"}}}
     await served.client.save_schedule(later)

@@ -128,7 +128,7 @@ def test_nobody_waits_for_a_reader_and_what_is_lost_is_counted() -> None:
             *_, lost, again = process.stderr.read().splitlines()
         finally:
             process.kill()
-    assert "lines were lost: nobody read them" in lost
+    assert "lines were lost: the log output was not being read" in lost
     assert again.endswith("again")
 
 
@@ -168,7 +168,7 @@ def test_nobody_waits_for_the_disk_of_a_log(tmp_path: Path, monkeypatch: pytest.
         log.flush()
     lines = (tmp_path / "log").read_text().splitlines()
     assert lines[:3] == ["line 0", "line 1", "line 2"]
-    assert lines[-2].endswith("lines were lost: nobody read them")
+    assert lines[-2].endswith("lines were lost: the log output was not being read")
     assert lines[-1] == "again "
 
 

@@ -77,7 +77,7 @@ def test_one_that_fails_is_not_taken_for_a_disk_that_hangs(
     monkeypatch.setattr(by_hand.starting, "python", lambda *words: [sys.executable, "-c", "raise OSError"])
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))
     assert done.code == 5
-    assert "has ended with exit code 1" in done.err
+    assert "ended with exit code 1" in done.err
 
 
 def test_folders_without_a_journal_and_damaged_ones(raftchaos: Command, journal: UndoJournal, tmp_path: Path) -> None:

@@ -38,10 +38,10 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
     [
         (["--help"], HEAVY, "raftchaos"),
         (["--version"], HEAVY, "raftchaos"),
-        (["status", "--peer", "127.0.0.1:1"], ASKING, "no peer answered: 127.0.0.1:1: none runs there"),
-        (["task", "list", "--peer", "127.0.0.1:1"], ASKING, "no peer answered"),
-        (["halt", "--peer", "127.0.0.1:1"], ASKING, "no peer answered"),
-        (["run", EXAMPLE, "--peer", "127.0.0.1:1"], RUNNING, "no peer answered"),
+        (["status", "--peer", "127.0.0.1:1"], ASKING, "no peer responded: 127.0.0.1:1: no peer is running there"),
+        (["task", "list", "--peer", "127.0.0.1:1"], ASKING, "no peer responded"),
+        (["halt", "--peer", "127.0.0.1:1"], ASKING, "no peer responded"),
+        (["run", EXAMPLE, "--peer", "127.0.0.1:1"], RUNNING, "no peer responded"),
         (
             ["validate", EXAMPLE],
             ("raftchaos.model.faults.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),

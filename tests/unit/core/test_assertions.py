@@ -190,4 +190,4 @@ def test_an_assertion_about_a_proxy_that_nobody_has_is_refused() -> None:
     world = World()
     late = orchestration("parallel", assertions=(ResolvedAssertion(Claim.BREAKER, 5.0, "wbe"),))
     refused = world.submit("t", late)
-    assert (refused["error"], refused["hint"]) == ("an assertion is about wbe, which is no proxy", "there are web")
+    assert (refused["error"], refused["hint"]) == ("an assertion refers to wbe, which is not a proxy", "there are web")

@@ -365,5 +365,5 @@ def test_a_snapshot_of_a_later_release_ends_this_peer() -> None:
 def test_a_signer_that_nobody_trusts_is_not_believed() -> None:
     parts = msgpack.unpackb(full().machine.snapshot())
     next(part for part in parts if isinstance(part, dict) and "signer" in part)["signer"] = NEW
-    with pytest.raises(ValueError, match="signs"):
+    with pytest.raises(ValueError, match="signing CA"):
         snapshot.unpack(msgpack.packb(parts))

@@ -181,7 +181,7 @@ def test_a_pause_that_the_snapshot_could_not_hold_is_refused(monkeypatch: pytest
     active_run(world)
     reserved = world.state.tasks["t"].reserved
     monkeypatch.setattr(limits, "SNAPSHOT_WORKING", admission.used(world.state) + 100)
-    refused(world.do(c.PauseTask("t")), "refused", "no room")
+    refused(world.do(c.PauseTask("t")), "refused", "no space")
     monkeypatch.setattr(limits, "SNAPSHOT_WORKING", admission.used(world.state) + 10_000)
     world.must(c.PauseTask("t"))
     assert world.state.tasks["t"].reserved > reserved

@@ -95,7 +95,7 @@ def test_a_name_is_not_given_twice() -> None:
 def test_an_older_start_is_refused_and_the_same_one_is_answered() -> None:
     world = World(2)
     world.restart("n1")
-    refused(world.do(world.registration("n1", incarnation=1)), "conflict", "newer start")
+    refused(world.do(world.registration("n1", incarnation=1)), "conflict", "was superseded")
     assert world.must(world.registration("n1", incarnation=2, api_address="elsewhere:1"))["existing"]
 
 

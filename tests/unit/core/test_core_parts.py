@@ -341,7 +341,7 @@ def test_the_invariants_see_what_must_not_be() -> None:
     assert any("proxy:web of n1 is under" in text for text in texts)
     assert any("two open runs" in text for text in texts)
     assert any("not registered" in text for text in _broken(world, runs=_change(run, incarnation=9)))
-    assert any("no target" in text for text in _broken(world, runs=_change(run, node="ghost")))
+    assert any("not a target" in text for text in _broken(world, runs=_change(run, node="ghost")))
     assert any("belongs to no unfinished task" in text for text in _broken(world, tasks={}))
     paused = {"t": replace(task, status=TaskStatus.PAUSED)}
     assert any("is paused and has runs" in text for text in _broken(world, tasks=paused))

@@ -29,7 +29,7 @@ def test_a_node_that_has_got_an_environment_since_the_submit_takes_only_what_is_
     world = World(1)
     run = plan_first_run(world)
     world.must(world.registration("n1", incarnation=2, environment="prod"))
-    refused(start_run(world, run, incarnation=2), "refused", "takes only those for prod")
+    refused(start_run(world, run, incarnation=2), "refused", "accepts only experiments for prod")
 
 
 @pytest.mark.parametrize(
@@ -153,9 +153,9 @@ def test_a_node_that_cannot_do_it_any_more_is_refused() -> None:
 def test_only_a_granted_run_becomes_active() -> None:
     world = World(1)
     run = plan_first_run(world)
-    refused(world.do(c.RunActive(run, "n1", 1)), "refused", "not granted to this start")
+    refused(world.do(c.RunActive(run, "n1", 1)), "refused", "not granted to this incarnation")
     start_run(world, run)
-    refused(world.do(c.RunActive(run, "n1", 2)), "refused", "not granted to this start")
+    refused(world.do(c.RunActive(run, "n1", 2)), "refused", "not granted to this incarnation")
     world.must(c.RunActive(run, "n1", 1))
     assert world.do(c.RunActive(run, "n1", 1))["existing"]
     world.must(c.CancelTask("t"))

@@ -244,4 +244,4 @@ def test_a_rollout_goes_from_zone_to_zone() -> None:
     zones = [{world.state.nodes[name].labels["zone"] for name in names} for names in begun(world).values()]
     assert [len(found) for found in zones] == [1, 2, 2, 3]
     refused = world.submit("u", orchestration(rollout=rollout(50, group_by="rack")))
-    assert "no such label on n1" in refused["error"]
+    assert "which is missing on n1" in refused["error"]

@@ -67,7 +67,7 @@ def test_a_schedule_starts_nothing_for_somebody_who_may_not_run_experiments_any_
     world.do(c.SaveSchedule(wanted), by="ada", way=f"token:{0:016x}")
     world.must(c.RevokeToken("ada"))
     world.must(c.CreateToken(f"{2:016x}", "ada", "operator", bytes(32), 3600))  # another ada
-    assert "the token of ada, who wants it, was revoked" in world.must(_fire())["reason"]
+    assert "the token of ada, who saved the schedule, was revoked" in world.must(_fire())["reason"]
     world.do(c.SuspendSchedule("test", False, DUE), by="grace", way=f"token:{1:016x}")
     assert world.must(_fire())["task"]
     world.now_ms += 3_600_000

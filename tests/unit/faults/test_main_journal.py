@@ -57,7 +57,7 @@ async def test_what_is_undone_while_the_disk_hangs_is_written_when_it_is_back(
 ) -> None:
     monkeypatch.setattr(limits, "UNDO_WRITE", 0.05)
     disk.hang()
-    with pytest.raises(MachineUnusable, match="has not answered"):
+    with pytest.raises(MachineUnusable, match="has not responded"):
         await journal.mark_done("a", ({"touched": 1},))
     monkeypatch.setattr(limits, "UNDO_WRITE", 60)
     with pytest.raises(MachineUnusable):  # at once: who reverts many runs does not wait for each

@@ -109,5 +109,5 @@ def test_a_path_that_may_not_be_looked_at_is_refused(tmp_path: Path, monkeypatch
     monkeypatch.setattr(os, "readlink", hidden)
     (tmp_path / "link").symlink_to("/")
     fault = disk_fill.make(Host(InMemoryProxy(SystemClock()), tmp_path))
-    with pytest.raises(Refused, match="cannot be looked at: Permission denied"):
+    with pytest.raises(Refused, match="cannot be inspected: Permission denied"):
         fault.resolve(fault.decode({"path": str(tmp_path / "link")}), NodeContext("here", ()))

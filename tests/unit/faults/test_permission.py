@@ -309,7 +309,7 @@ def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks
     consent.check_asked(Kubernetes(""), wanted)  # whoever submits it answers for it
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace bank"):
         consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate("bob")))
-    with pytest.raises(Refused, match="outside of the namespace shop"):
+    with pytest.raises(Refused, match="outside the namespace shop"):
         consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate(within="shop")))
     server.may.add("bank")
     consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate("bob")))
@@ -350,7 +350,7 @@ def test_what_is_meant_for_a_pod_that_ends_meanwhile_is_not_done_to_the_node(
 ) -> None:
     monkeypatch.setattr(pods, "processes_of", lambda _: frozenset({2**30}))  # no process has this number
     node = NodeContext("a", (), pods=(Pod("shop", "web", SHOP, "app", "a"),))
-    with pytest.raises(NotFound, match="has ended"):
+    with pytest.raises(NotFound, match="has just ended"):
         build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "cpu_load").resolve(CpuLoadParameters(), node)
 
 

@@ -66,7 +66,7 @@ def test_what_was_open_is_undone_while_the_disk_hangs_and_marked_when_it_is_back
     hand.hang()
     assert hand.open() == ["a", "b"], "as it was read last"
     assert hand.undoer.undo(hand.files.open_records()) == {}
-    assert "not recorded" in hand.files.write_down()
+    assert "could not be recorded" in hand.files.write_down()
     assert hand.files.writing
     assert hand.open() == []
     assert not hand.works.is_set(), "nobody has waited for the disk"

@@ -191,9 +191,9 @@ def test_an_id_needs_no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_an_engine_that_answers_nonsense() -> None:
-    with pytest.raises(ValueError, match="no list of containers"):
+    with pytest.raises(ValueError, match="not a list of containers"):
         containers.of_engine([{"Names": ["/web"]}])
-    with pytest.raises(ValueError, match="no list of containers"):
+    with pytest.raises(ValueError, match="not a list of containers"):
         containers.of_engine([1])
 
 
@@ -283,7 +283,7 @@ def test_good_parameters_are_complete() -> None:
 def test_a_pid_file_that_is_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
     """Opening one waits for a writer, and the thread that waits is lost for taking faults back."""
     os.mkfifo(tmp_path / "pid")
-    with pytest.raises(Refused, match="it is no regular file"):
+    with pytest.raises(Refused, match="it is not a regular file"):
         selecting.pid_in(str(tmp_path / "pid"))
 
 

@@ -107,7 +107,7 @@ async def test_a_document_that_is_small_only_as_it_is_written_is_refused() -> No
     scenario = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosScenario", "metadata": {"name": "big"}, "spec": spec}
     steps = [{"name": f"s{number}", "scenario": "big", "durationSeconds": 1} for number in range(200)]
     document = {**ORDINARY, "spec": {"steps": steps}}
-    with pytest.raises(TooLarge, match="in full"):
+    with pytest.raises(TooLarge, match="expands to"):
         await Reader().submission("bob", "request", document, [scenario])
 
 

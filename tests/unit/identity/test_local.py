@@ -45,7 +45,7 @@ def test_both_sides_find_it(folders: list[Path]) -> None:
         assert local.socket_of("[::1]:7480") is None, "another peer may have that port"
         folders[1].chmod(0o777)  # others might have put something there
         assert local.socket_of("127.0.0.1:7480") is None
-        with pytest.raises(MachineUnusable, match="others may enter"):
+        with pytest.raises(MachineUnusable, match="other users can access"):
             local.socket_to_serve("127.0.0.1:7480")
 
 

@@ -20,7 +20,7 @@ def test_whoever_owns_a_file_cannot_make_proxies_wait(tmp_path: Path) -> None:
         (check_service_files, ("", pipe)),
         (check_certificate, [pipe] * 2),
     ):
-        with pytest.raises(UsageError, match="no regular file"):
+        with pytest.raises(UsageError, match="not a regular file"):
             check(*files)
     for content in ("", "none"):
         text.write_text(content)

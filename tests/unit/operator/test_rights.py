@@ -141,7 +141,7 @@ async def test_rights_that_are_lost_end_what_they_allowed(
 
 
 async def test_a_namespace_is_no_path(server: Server, admission: Admission) -> None:
-    with pytest.raises(ValueError, match="no name"):
+    with pytest.raises(ValueError, match="invalid namespace name"):
         await applied(admission, resource(SLOW, namespace="../../x/proxy/do?y="), ANN)
     assert server.asked == []
 

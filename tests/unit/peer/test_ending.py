@@ -66,7 +66,7 @@ def test_a_peer_ends_when_a_copy_of_its_data_directory_was_started_later(tmp_pat
     for node in (mine, replace(mine, incarnation=1), replace(later, directory="another"), replace(later, name="b")):
         ending(directory, Replica(), node).check()
     replica = Replica()
-    with pytest.raises(Conflict, match="a later start of a is registered, from a copy of this data directory"):
+    with pytest.raises(Conflict, match="a later incarnation of a is registered, from a copy of this data directory"):
         ending(directory, replica, later).check()
     directory.close()
     assert len(replica.data_losses) == 1, "it lacks what that start has confirmed"

@@ -147,7 +147,7 @@ def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admis
         (None, joiner.request(), "runs with --insecure"),
     ):
         access = Access(AT_FIRST, identity)
-        with pytest.raises(Refused, match=f"this cluster {told}, and b asks for"):
+        with pytest.raises(Refused, match=f"this cluster {told}, and b requests"):
             access.check(JoinBody(*where, request=request))
 
 

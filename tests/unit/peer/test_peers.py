@@ -101,7 +101,7 @@ async def test_failed_peers_take_nobodys_turn(monkeypatch: pytest.MonkeyPatch) -
         found = await peers.ask("health", {})
     assert found.answers == {"good": b"anything"}
     assert set(found.unanswered) == {"failed-1", "failed-2"}
-    assert found.unanswered["failed-2"] == "it was not asked within 1.5 s"
+    assert found.unanswered["failed-2"] == "it was not contacted within 1.5 s"
 
 
 async def test_all_answers_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,7 +109,7 @@ async def test_all_answers_together_are_bounded(monkeypatch: pytest.MonkeyPatch)
     async with serving({name: said("200 OK", b"x" * 1000) for name in "abc"}) as peers:
         found = await peers.ask("health", {})
     assert len(found.answers) == 1
-    assert all("ask for a shorter time" in reason for reason in found.unanswered.values())
+    assert all("request a shorter time range" in reason for reason in found.unanswered.values())
 
 
 async def test_questions_to_all_are_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:

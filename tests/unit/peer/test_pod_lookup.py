@@ -76,7 +76,7 @@ def test_a_pod_has_a_container_and_a_node_of_the_cluster() -> None:
     assert found.container == "proxy"
     with pytest.raises(Refused, match="no container db: web, proxy"):
         names(PodRule("shop", {"app": "web"}, container="db"), [pod("a")])
-    with pytest.raises(Refused, match="on the node worker-3, where no peer of this cluster is"):
+    with pytest.raises(Refused, match="on the node worker-3, which runs no peer of this cluster"):
         names(RULE, [pod("a", node="worker-3")])
 
 

@@ -279,7 +279,7 @@ async def test_a_lookup_that_hangs_proves_nothing(monkeypatch: pytest.MonkeyPatc
     ends.set()
     assert (first.outcome, first.failure) == ("unknown", MeasurementTimeout(0.1, "dns"))
     assert isinstance(second.failure, LocalNetworkError)
-    assert "begun for an earlier try" in second.failure.error
+    assert "started by an earlier attempt" in second.failure.error
 
 
 async def test_a_lack_of_files_is_not_the_service_s_fault(monkeypatch: pytest.MonkeyPatch, closed: str) -> None:
@@ -342,7 +342,7 @@ async def test_files(public: Path) -> None:
         place.chmod(0o750)
         failure = await asked(probe("file", parameters, {"contains": "ready"}))
         assert isinstance(failure, FileUnreadable)
-        assert "every user" in failure.error
+        assert "world-readable" in failure.error
         place.chmod(mode)
     path.unlink()
     os.mkfifo(path)

@@ -45,7 +45,7 @@ def test_what_not_everybody_may_see_is_not_even_there(private: Path, public: Pat
     (public / "link").symlink_to(private)
     for most in (0, 10):
         for path in (private, private.parent / "nothing", public / "link"):
-            with pytest.raises(PermissionError, match="every user of this machine"):
+            with pytest.raises(PermissionError, match="world-readable"):
                 public_file(str(path), most)
     (public / "own").write_text("x")
     (public / "own").chmod(0o640)
@@ -84,7 +84,7 @@ def test_what_is_no_file_is_not_waited_for(public: Path, kind: str) -> None:
         path.mkdir()
     else:
         path.symlink_to(path)
-    with pytest.raises(OSError, match=r"no regular file|symbolic links"):
+    with pytest.raises(OSError, match=r"not a regular file|symbolic links"):
         public_file(str(path), 10)
 
 
@@ -170,7 +170,7 @@ def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
             except Closed as error:
                 print(error)
     """
-    assert "only a peer with probe-link-local asks" in printed_with_addresses(code, "169.254.169.254")
+    assert "only a peer with probe-link-local may contact" in printed_with_addresses(code, "169.254.169.254")
 
 
 def printed_with_addresses(code: str, *addresses: str) -> str:

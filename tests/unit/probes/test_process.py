@@ -145,9 +145,9 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
         code = None if result.failure is None else result.failure.code
         assert code == asked[result.key][3], result
         if isinstance(result.failure, HelperFailed):
-            assert "this is not a pod" in result.failure.error
+            assert "this is not a Kubernetes pod" in result.failure.error
         if isinstance(result.failure, FileUnreadable):
-            assert "every user" in result.failure.error
+            assert "world-readable" in result.failure.error
 
 
 async def well(_: web.BaseRequest) -> web.Response:

@@ -66,7 +66,7 @@ async def test_waiting_for_one_s_turn_is_no_silence_of_the_process(process: Prox
 
 async def test_the_control_socket_is_private_and_taken_once(process: ProxyProcess, socket_path: Path) -> None:
     assert stat.S_IMODE(os.stat(socket_path).st_mode) == 0o600
-    with pytest.raises(MachineUnusable, match="another proxy process answers"):
+    with pytest.raises(MachineUnusable, match="another proxy process is running"):
         open_control_socket(socket_path)
     code = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, stderr=subprocess.DEVNULL
@@ -82,7 +82,7 @@ def test_a_stale_socket_is_replaced_and_a_foreign_file_is_not(tmp_path: Path) ->
     open_control_socket(path).close()
     path.unlink()
     path.write_text("mine")
-    with pytest.raises(MachineUnusable, match="is no socket"):
+    with pytest.raises(MachineUnusable, match="is not a socket"):
         open_control_socket(path)
     assert path.read_text() == "mine"
 
@@ -106,7 +106,7 @@ GARBAGE = {
     "a huge frame": struct.pack(">I", 1 << 31),
     "an empty frame": struct.pack(">I", 0),
     "no msgpack": struct.pack(">I", 4) + b"\xc1\xc1\xc1\xc1",
-    "no map": struct.pack(">I", 1) + b"\x01",
+    "not a map": struct.pack(">I", 1) + b"\x01",
     "a pickle": b"\x80\x04\x95" + b"x" * 100,
     "half a frame": struct.pack(">I", 100) + b"x",
     "no number": encode({"do": "hello"}),
@@ -131,7 +131,7 @@ async def test_requests_that_make_no_sense_are_declined(world: World, socket_pat
         good = FaultSpec("r", "latency", "web", {}, 1, boot() + 60)
         spec, proxy = to_plain(good), {"name": "x", "listen": "127.0.0.1:1", "upstream": "127.0.0.1:2"}
         bad = [
-            ("fly", None, "nothing that a proxy process does"),
+            ("fly", None, "not an operation of the proxy process"),
             ("lease", {"end": "soon"}, r"Expected `float`, got `str` - at `\$.end`"),
             ("lease", {"end": float("nan")}, r"Expected `float` .* at `\$.end`"),
             ("lease", {"end": 1.0, "lease": "cat"}, r"node\|main.* at `\$.lease`"),
@@ -139,7 +139,7 @@ async def test_requests_that_make_no_sense_are_declined(world: World, socket_pat
             ("set_faults", 1, "Expected `array`, got `int`"),
             ("set_faults", [{}], "missing required field `key`"),
             ("inject", {**spec, "seed": "x"}, r"Expected `int`, got `str` - at `\$.seed`"),
-            ("inject", {**spec, "fault": "meteor"}, "no fault of the proxy"),
+            ("inject", {**spec, "fault": "meteor"}, "not a proxy fault"),
             ("inject", {**spec, "proxy": "nowhere"}, "no proxy 'nowhere'"),
             ("inject", {**spec, "parameters": {"latencyMs": -5}}, r"latency: Expected .* at `\$.latencyMs`"),
             ("inject", {**spec, "leaseEnd": 1.0}, "lease ended"),
@@ -149,7 +149,7 @@ async def test_requests_that_make_no_sense_are_declined(world: World, socket_pat
         for do, what, message in bad:
             with pytest.raises(Refused, match=message):
                 await client.call(do, what)
-        with socket.socket() as unbound, pytest.raises(Refused, match="no listening TCP socket"):
+        with socket.socket() as unbound, pytest.raises(Refused, match="not a listening TCP socket"):
             await client.call_with_fds("add_proxy", proxy, str, [unbound.fileno()])
         with pytest.raises(Refused, match="other values"), listener() as sock:
             await world.process.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), sock)
@@ -186,7 +186,7 @@ async def test_the_whole_table_can_be_replaced(world: World, socket_path: Path) 
     async with connected(socket_path) as client:
         kept = spec("a")
         refused = await client.set_faults([kept, spec("b", proxy="echo"), spec("c", fault="?")])
-        assert refused == {"c": f"'?' is no fault of the proxy, expected one of {', '.join(sorted(FAULTS))}"}
+        assert refused == {"c": f"'?' is not a proxy fault, expected one of {', '.join(sorted(FAULTS))}"}
         assert (await world.get())[0] == 503
         assert await client.set_faults([kept]) == {}
         assert (await world.get())[0] == 503

@@ -97,7 +97,7 @@ def test_an_endless_answer_is_not_held() -> None:
         got += len(rewriter.said(piece))
         assert len(rewriter.held) <= limits.PROXY_REWRITTEN
     assert got == 12 + 8 * 2**20
-    assert "true addresses" in complaints[0]
+    assert "real addresses" in complaints[0]
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -31,7 +31,7 @@ class DiskSpaceLoad:
         self._held = 0
         self._asked = 0
         self._most = 0
-        self._problem = f"{self._floor} bytes are to stay free"
+        self._problem = f"{self._floor} bytes must stay free"
 
     def start(self) -> None:
         """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""

@@ -36,7 +36,7 @@ class MemoryLoad:
         """Allocate the first chunk."""
         self.work()
         if not self._held:
-            raise LoadFailed(f"no memory can be held: {self._floor} bytes are to stay available")
+            raise LoadFailed(f"no memory can be held: {self._floor} bytes must stay available")
 
     def work(self) -> float:
         """Allocate or release one chunk. A chunk takes at most half of the headroom, as others need memory too."""

@@ -57,7 +57,7 @@ async def test_a_queue_of_the_host_is_never_replaced(hosts: TwoHosts, make: Make
     words = "tc qdisc add dev wire root handle 7: tbf rate 10mbit burst 32k latency 1s"
     hosts.run(*words.split())
     before = hosts.look()
-    with pytest.raises(Refused, match=r"wire has a queueing discipline of this host's own \(tbf 7: root\)"):
+    with pytest.raises(Refused, match=r"wire already has a custom queueing discipline \(tbf 7: root\)"):
         await make("network_bandwidth", hosts=FOUR, interface="wire").inject()
     assert hosts.look() == before
     hosts.run("tc", "qdisc", "del", "dev", "wire", "root")

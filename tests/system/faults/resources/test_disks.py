@@ -128,6 +128,6 @@ async def test_no_throttle_where_the_peer_is(make: Make, small_disk: Path, write
             make("disk_throttle", commandLine=f"*{group} {small_disk}/theirs", **wanted).resolve()
     finally:
         (group.parent / "cgroup.procs").write_text(str(os.getpid()))
-    with pytest.raises(Refused, match="in memory, or of the network"):
+    with pytest.raises(Refused, match="in-memory or network file system"):
         make("disk_throttle", commandLine=f"*{group}*", **{**wanted, "path": "/proc"}).resolve()
     assert process.process.poll() is None

@@ -194,7 +194,7 @@ async def test_memory_leaves_a_floor(make: Make, monkeypatch: pytest.MonkeyPatch
     await asyncio.sleep(1.5)
     assert 0 < (await fault.effects())["reached"] <= 800 * MEBI
     monkeypatch.setattr("raftchaos.limits.FAULT_MEMORY_FLOOR", room * 2)
-    with pytest.raises(Refused, match="nothing can be held"):
+    with pytest.raises(Refused, match="nothing can be allocated"):
         fault.resolve()
 
 

@@ -174,7 +174,7 @@ async def test_a_toxic_of_any_name_can_be_removed(api: ToxiproxyApiDriver, name:
         ("POST", "/proxies/web/toxics", {"type": "latency", "attributes": {"latency": -1}}, 400, "latency is -1"),
         ("POST", "/proxies/web/toxics", {"type": "latency", "attributes": {"latency": 1.5}}, 400, "latency is 1.5"),
         ("POST", "/proxies/web/toxics", {"type": "latency", "attributes": {"latency": "9"}}, 400, 'latency is "9"'),
-        ("POST", "/proxies/web/toxics", {"type": "latency", "attributes": [1]}, 400, "attributes is no object"),
+        ("POST", "/proxies/web/toxics", {"type": "latency", "attributes": [1]}, 400, "attributes is not an object"),
         ("POST", "/proxies/web/toxics", {"type": "latency", "toxicity": 1.5}, 400, "toxicity is 1.5"),
         ("POST", "/proxies/web/toxics", {"type": "latency", "name": "a\0b"}, 400, "expected at most 128 printable"),
         ("PATCH", "/proxies/web/toxics/timeout_downstream", {"attributes": {"timeout": -3}}, 400, "timeout is -3"),
@@ -226,7 +226,7 @@ async def test_toxics_are_bounded(api: ToxiproxyApiDriver, monkeypatch: pytest.M
     for name in ("a", "b"):
         await api.add("latency", name=name)
     status, answer = await api.call("POST", "/proxies/web/toxics", {"type": "latency"})
-    assert (status, answer["error"]) == (409, "this peer has 2 toxics, the most there may be")
+    assert (status, answer["error"]) == (409, "this peer has 2 toxics, which is the maximum")
 
 
 def test_an_attribute_is_a_whole_number_however_it_is_written() -> None:
