@@ -1,4 +1,4 @@
-# A provider answers with JSON that ends early, and then with a call of a tool that lacks its arguments.
+# A provider returns truncated JSON, and then a tool call that lacks its arguments.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: answer-malformed}
@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the provider
     seconds: 30                           # of each step
-  description: Does the service survive answers that it cannot read?
+  description: Does the service survive responses that it cannot parse?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
@@ -21,6 +21,6 @@ spec:
       parameters:
         proxy: "{{ proxy }}"
         setHeaders: {Content-Type: application/json}
-        body: >-                    # as OpenAI writes it; put in the name of a tool of yours
+        body: >-                    # as OpenAI writes it; insert the name of one of your tools
           {"id": "1", "object": "chat.completion", "choices": [{"index": 0, "finish_reason": "tool_calls", "message":
           {"role": "assistant", "tool_calls": [{"id": "call_1", "type": "function", "function": {"name": "search"}}]}}]}

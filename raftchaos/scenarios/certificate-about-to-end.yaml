@@ -1,4 +1,4 @@
-# A client whose clock is three weeks ahead sees which certificates end by then. The program is an executable in the
+# A client whose clock is three weeks ahead sees which certificates expire by then. The program is an executable in the
 # --plugins folder of the peer; it should connect to your service by TLS, again and again.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
@@ -8,7 +8,7 @@ spec:
     prometheus: "http://prometheus:9090"
     alert: CertificateEndsSoon
     program: connect-by-tls
-  description: Does anybody notice a certificate that ends within three weeks?
+  description: Does an alert fire for a certificate that expires within three weeks?
   targetNodes: {count: 1}
   steadyState:
     - name: pager                   # it must fire while the client fails

@@ -1,4 +1,4 @@
-# A program runs with a clock that is wrong: tokens have ended, or are not valid yet. The program is an executable in the
+# A program runs with a clock that is wrong: tokens have expired, or are not valid yet. The program is an executable in the
 # --plugins folder of the peer; it should use your service as its clients do.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration

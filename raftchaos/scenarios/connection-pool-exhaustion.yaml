@@ -1,4 +1,4 @@
-# A database takes no more than a few connections, and answers late, so that those few are busy.
+# A database takes no more than a few connections, and responds slowly, so that those few are busy.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: connection-pool-exhaustion}

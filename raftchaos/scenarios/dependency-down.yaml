@@ -1,4 +1,4 @@
-# A service that yours calls does not answer at all. Name its proxy, or all are closed.
+# A dependency refuses all connections. Name its proxy; otherwise every proxy refuses them.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: dependency-down}

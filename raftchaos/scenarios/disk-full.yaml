@@ -6,12 +6,12 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     folder: /var/lib/shop                 # on the disk that is filled
-  description: Does the service survive a full disk, and continue once there is room again?
+  description: Does the service survive a full disk, and continue once space is available again?
   targetNodes: {count: 1}
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
-    - name: no room
+    - name: the disk is full
       scenario: disk_fill
       durationSeconds: 120
       parameters: {path: "{{ folder }}", percent: 99}

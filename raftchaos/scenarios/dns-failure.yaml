@@ -1,4 +1,4 @@
-# Names are not found. Connections that are open continue; what is cached too, for a while.
+# DNS lookups fail. Open connections keep working, and so do cached names, for a while.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: dns-failure}

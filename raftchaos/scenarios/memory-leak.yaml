@@ -1,4 +1,4 @@
-# Something eats the memory, more from step to step, until the kernel kills somebody.
+# Memory use grows from step to step, until the kernel kills a process.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: memory-leak}

@@ -1,4 +1,4 @@
-# Another program on the same node takes CPU time and the disk, as in a cloud that is too full.
+# Another program on the same node takes CPU time and the disk, as on an oversubscribed cloud host.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: noisy-neighbour}

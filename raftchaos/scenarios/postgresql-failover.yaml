@@ -1,4 +1,4 @@
-# PostgreSQL fails over: its sessions end, nobody is there for a while, and then a replica that is not promoted yet.
+# PostgreSQL fails over: its sessions end, connections are refused for a while, and then clients reach a replica that is not yet promoted.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: postgresql-failover}

@@ -1,4 +1,4 @@
-# A provider outside fails as most do: errors at first, then slow answers, then it recovers.
+# An external provider has a typical outage: errors at first, then slow responses, then it recovers.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: provider-down}

@@ -1,4 +1,4 @@
-# A provider answers that it got too many requests, and says when to ask again.
+# A provider returns 429 Too Many Requests, and says when to retry.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: rate-limited}

@@ -1,4 +1,4 @@
-# Half of the answers are errors. Clients that try again and again make it worse. Name the proxy, here payments.
+# Half of the responses are errors. Clients that keep retrying make it worse. Name the proxy, here payments.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: retry-storm}
@@ -6,7 +6,7 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: payments                       # to the service that fails
-  description: Do clients answer errors with a storm of retries?
+  description: Do clients react to errors with a storm of retries?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:

@@ -1,4 +1,4 @@
-# A service that yours calls answers late, and later and later, until yours breaks.
+# A dependency responds more and more slowly, until your service fails.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: slow-dependency}

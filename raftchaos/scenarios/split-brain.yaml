@@ -1,4 +1,4 @@
-# One member of a cluster of yours does not reach the others, but its clients do. Name the hosts of the others.
+# One member of your cluster cannot reach the others, while clients still can. Name the hosts of the others.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: split-brain}
@@ -15,7 +15,7 @@ spec:
       scenario: partition
       durationSeconds: 60
       parameters: {hosts: "{{ others }}"}
-    - name: heard, but deaf         # worse than a clean cut
+    - name: one-way partition       # worse than a clean cut
       scenario: partition
       durationSeconds: 60
       parameters: {hosts: "{{ others }}", direction: incoming}

@@ -1,4 +1,4 @@
-# A language model's answer breaks off in the middle of an event, and then ends without the event that says it is done.
+# A language model's response breaks off in the middle of an event, and then ends without the event that says it is done.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: stream-cut}
@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the model
     seconds: 30                           # of each step
-  description: Does the service distinguish half an answer from a whole one?
+  description: Does the service distinguish a truncated response from a complete one?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:

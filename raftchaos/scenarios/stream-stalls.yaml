@@ -1,4 +1,4 @@
-# A language model begins to answer, and then nothing more comes, though the connection stays open.
+# A language model starts to respond and then stalls, while the connection stays open.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: stream-stalls}
@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the model
     seconds: 60                           # of each step
-  description: Does the service notice a stream in which nothing more comes?
+  description: Does the service notice a stalled stream?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:

@@ -1,4 +1,4 @@
-# A whole zone is gone: nobody reaches the services on its nodes. Nodes say their zone: raftchaos peer --label zone=a
+# A whole zone is gone: the services on its nodes are unreachable. Label each node with its zone: raftchaos peer --label zone=a
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: zone-outage}

@@ -14,7 +14,7 @@ const SOON = 8_000; // ms for what needs no other peer: `raftchaos console` leav
 const QUICK = ["/status", "/halt"];
 
 const AGAIN = "The page tries again by itself.";
-const ENDED = { detail: "your session has ended", hint: "What you have asked for since then was not done." };
+const ENDED = { detail: "your session has ended", hint: "Your actions since then were not carried out." };
 const UNKNOWN = [401, 429]; // the second after many of the first from this address
 
 let signedOut = () => {};
@@ -32,10 +32,10 @@ export async function ask(path, { method = "GET", body, page = false } = {}) {
     data = await (page && answer.ok ? answer.text() : answer.json());
   } catch (error) {
     if (answer && !answer.ok) throw new Problem(answer.status);
-    const detail = error.name === "TimeoutError" ? "the peer has not answered in time" : "no peer answers";
+    const detail = error.name === "TimeoutError" ? "the peer did not respond in time" : "no peer answers";
     throw new Problem(0, {
       detail,
-      hint: method === "GET" ? AGAIN : "It may have been done or not: look, or try again.",
+      hint: method === "GET" ? AGAIN : "The action may or may not have succeeded: check, or try again.",
     });
   }
   if (data?.code === "unreachable") throw new Problem(0, { detail: "no peer answers", hint: AGAIN }); // from `raftchaos console`

@@ -38,7 +38,7 @@ export function Composer() {
   return (
     <>
       <Title
-        about="It is checked as you type. Nothing is touched before you run it."
+        about="It is checked as you type. No fault is injected until you run it."
         actions={<Tools onText={write} text={text} />}
       >
         Compose an experiment
@@ -97,10 +97,10 @@ function Begin({ onText }) {
       <Card title="What should break?" aside={<a href="#/faults">All faults</a>}>
         <ul class="faults one">
           {[
-            ["latency", "A service answers late"],
-            ["http_error", "A service answers with errors"],
+            ["latency", "A service responds slowly"],
+            ["http_error", "A service returns errors"],
             ["connection_refused", "A service is down"],
-            ["partition", "A host is not reached"],
+            ["partition", "A host is unreachable"],
             ["process_kill", "A process dies"],
           ].map(([type, told]) => (
             <li key={type}>
@@ -259,7 +259,7 @@ function Preview({ preview }) {
       <Clients steps={preview.steps} load={preview.load} />
       {preview.load?.map((load) => (
         <p key={load.name}>
-          <strong>{load.name}</strong> sends {many(load.requestsPerSecond)} requests a second to{" "}
+          <strong>{load.name}</strong> sends {many(load.requestsPerSecond)} requests per second to{" "}
           <code>{load.target}</code> from {few(load.nodes)}.
         </p>
       ))}
@@ -300,7 +300,7 @@ function Clients({ steps, load = [] }) {
   return (
     !load.length && (
       <p class="notice">
-        No client uses the proxies now, so nobody would notice: send requests meanwhile, or give the experiment a{" "}
+        No client uses the proxies now, so the faults would have no effect: send requests meanwhile, or give the experiment a{" "}
         <code>load</code>.
       </p>
     )

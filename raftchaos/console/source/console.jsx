@@ -149,7 +149,7 @@ function Shell({ leave }) {
         </span>
         {status && <span>raftchaos {status.version}</span>}
         {status && <span>cluster {status.cluster.slice(0, 8)}</span>}
-        {status?.insecure && <span class="state doubt">insecure: anybody who reaches it controls it</span>}
+        {status?.insecure && <span class="state doubt">insecure: anyone who can reach it controls it</span>}
         <Action class="plain" needs={0} does={leave}>
           Sign out
         </Action>
@@ -164,7 +164,7 @@ function Guarded({ children }) {
   return error ? (
     <Trouble
       problem={{
-        message: `This page has a defect: ${error.message}`,
+        message: `This page has a bug: ${error.message}`,
         hint: "The other pages work. `raftchaos` on the command line does all that they do.",
       }}
     />

@@ -36,7 +36,7 @@ export function Faults() {
       {!data && <Waiting problem={problem} />}
       {data && !found.length && (
         <p class="none" role="status">
-          No fault has all these words.
+          No fault matches this search.
         </p>
       )}
       {GROUPS.filter(([name]) => groups.has(name)).map(([name]) => (

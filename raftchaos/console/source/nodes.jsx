@@ -39,7 +39,7 @@ export function Nodes() {
           does={() => ask(path`/nodes/${node.name}`, { method: "DELETE" })}
           sure={{
             title: `Remove ${node.name} from the cluster?`,
-            text: "Its peer ends. It can join again only as a new one.",
+            text: "Its peer shuts down. It can rejoin only as a new node.",
             yes: "Remove",
           }}
         >

@@ -57,7 +57,7 @@ export function Search({ task: { id, exploration, findings, shed }, search }) {
       </Card>
       <Card title="Faults, alone and in pairs" class="findings">
         {shed?.includes("cells") ? (
-          <p class="soft">No node that answers has kept the result of each fault and pair.</p>
+          <p class="soft">No reachable node has kept the result of each fault and pair.</p>
         ) : (
           <Matrix exploration={exploration} findings={findings} withoutCell={search.withoutCell} />
         )}

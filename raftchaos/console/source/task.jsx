@@ -93,7 +93,7 @@ function Actions({ task }) {
 
 const UNDER_WAY = {
   awaitingApproval: "It waits until another operator approves it.",
-  pending: "It waits until it may begin: first its service has to be healthy.",
+  pending: "It is waiting to start: its service has to be healthy first.",
   paused: "Its faults are reverted until someone continues it.",
   reverting: "Its faults are being reverted.",
   recovering: "All faults are reverted. Waiting for the service to recover.",
@@ -205,7 +205,7 @@ const Probes = ({ probes, ended }) => (
         ["Probe", (probe) => probe.name],
         [ended ? "At the end" : "Newest answer", (probe) => <State of={stateNow(probe)} />],
         ["In all", answers],
-        ["Could not be asked", (probe) => (probe.unknown ? many(probe.unknown) : "–")],
+        ["Could not be checked", (probe) => (probe.unknown ? many(probe.unknown) : "–")],
         ["First problem", (probe) => probe.told[0]?.text ?? "–"],
       ]}
     />

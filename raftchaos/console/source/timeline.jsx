@@ -124,14 +124,14 @@ export function Timeline({ task, seen }) {
             max={places - 1}
             value={at}
             onInput={(event) => setMoment(Number(event.target.value))}
-            aria-valuetext={`${timeOf(startMs + at * stepMs)}: ${told(requests.lines[0][2], " requests a second")}, ${told(requests.lines[1][2], " failed")}, ${told(latency.lines[1][2], " ms for 95 %")}`}
+            aria-valuetext={`${timeOf(startMs + at * stepMs)}: ${told(requests.lines[0][2], " requests per second")}, ${told(requests.lines[1][2], " failed")}, ${told(latency.lines[1][2], " ms for 95 %")}`}
           />
         </div>
       )}
       <p class="soft hint">
         {spans.length ? "Faults were active in the shaded time." : "No fault was active."}
         {brokeMs && " The service broke at the dashed line."}
-        {endMs > knownMs && " What is dotted is not known yet."}
+        {endMs > knownMs && " Dotted parts are not known yet."}
       </p>
     </>
   );

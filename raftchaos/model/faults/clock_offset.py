@@ -18,8 +18,8 @@ class ClockOffsetParameters(FaultParameters):
 
     command: Annotated[
         Command,
-        "An executable in the folder that the peer's operator allows (by its file name), and its arguments; run "
-        "without a shell, ended with the fault.",
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
+        "shell and is stopped when the fault ends.",
     ]
     offset_seconds: Annotated[
         float,

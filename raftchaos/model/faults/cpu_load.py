@@ -23,7 +23,7 @@ class CpuLoadParameters(FaultParameters):
 
     workers: Annotated[
         Annotated[int, Meta(ge=1, le=_FAULT_WORKERS)] | None,
-        "Busy processes, each takes at most one CPU; absent: one for each CPU of the peer.",
+        "Number of busy processes, each using at most one CPU; if omitted, one for each CPU of the peer.",
     ] = None
     percent: Annotated[SomePercent, "Share of the time that each is busy, above 0, at most 100; default 100."] = 100.0
 

@@ -27,7 +27,7 @@ class CustomParameters(FaultParameters):
     arguments: Annotated[
         dict[Annotated[str, Meta(min_length=1, max_length=limits.NAME)], Annotated[Argument, SECRET]],
         Meta(max_length=_PLUGIN_ARGUMENTS),
-        "Values that both executables get as JSON in RAFTCHAOS_ARGUMENTS: texts, numbers, true or false.",
+        "Values that both executables get as JSON in RAFTCHAOS_ARGUMENTS: strings, numbers or booleans.",
     ] = {}
 
 
@@ -35,7 +35,7 @@ FAULT = FaultType(
     type="custom",
     kind="continuous",
     parameters=CustomParameters,
-    summary="executables of your own inject and revert it",
+    summary="your own executables inject and revert the fault",
     needs=("plugins",),
     revert_seconds=1.5,
     deed="while its plug-in was active",

@@ -33,7 +33,7 @@ class DiskFillParameters(FaultParameters):
     leave_free_bytes: Annotated[
         int,
         Meta(ge=_FAULT_DISK_FLOOR, le=limits.FAULT_SPACE),
-        "What the fault leaves free whatever else is said, in bytes, at least 16 MiB; default 64 MiB.",
+        "Space that the fault always leaves free, in bytes, at least 16 MiB; default 64 MiB.",
     ] = _FAULT_DISK_LEFT
 
     def validate(self) -> Violation | None:

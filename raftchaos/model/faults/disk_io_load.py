@@ -21,7 +21,9 @@ class DiskIoLoadParameters(FaultParameters):
         AbsolutePath, "A folder on the disk to load; the files are written there. In a pod, the path of a volume."
     ]
     workers: Annotated[
-        int, Meta(ge=1, le=_FAULT_IO_WORKERS), "Processes that write, each in a file of 64 MiB at most; default 1."
+        int,
+        Meta(ge=1, le=_FAULT_IO_WORKERS),
+        "Number of writing processes, each with a file of at most 64 MiB; default 1.",
     ] = 1
 
 

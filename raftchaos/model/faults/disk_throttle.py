@@ -30,10 +30,10 @@ class DiskThrottleParameters(SelectedProcesses):
     in_pods = False
 
     path: Annotated[AbsolutePath, "A file or folder on the disk."]
-    read_bytes_per_second: Annotated[Bytes | None, "Maximum of bytes read a second."] = None
-    write_bytes_per_second: Annotated[Bytes | None, "Maximum of bytes written a second."] = None
-    read_operations_per_second: Annotated[Operations | None, "Maximum of reads a second."] = None
-    write_operations_per_second: Annotated[Operations | None, "Maximum of writes a second."] = None
+    read_bytes_per_second: Annotated[Bytes | None, "Maximum bytes read per second."] = None
+    write_bytes_per_second: Annotated[Bytes | None, "Maximum bytes written per second."] = None
+    read_operations_per_second: Annotated[Operations | None, "Maximum reads per second."] = None
+    write_operations_per_second: Annotated[Operations | None, "Maximum writes per second."] = None
     pulse: Pulses = None
 
     def validate(self) -> Violation | None:

@@ -16,13 +16,16 @@ class DnsFailureParameters(NamespaceParameters):
 
     mode: Annotated[
         Literal["timeout", "refused"],
-        "How lookups fail: timeout (answers vanish, the default) or refused (the port of the server is closed: an "
-        "error at once).",
+        "How lookups fail: timeout (responses are dropped, the default) or refused (the port of the server is "
+        "closed: an error at once).",
     ] = "timeout"
     servers: Annotated[
-        Hosts | None, "Name servers: an IP address, a network, or a list; absent: all of them, those on loopback too."
+        Hosts | None,
+        "Name servers: an IP address, a network, or a list; if omitted, all of them, those on loopback too.",
     ] = None
-    percent: Annotated[SomePercent, "Share of the packets that are touched, above 0, at most 100; default 100."] = 100.0
+    percent: Annotated[SomePercent, "Share of the packets that are affected, above 0, at most 100; default 100."] = (
+        100.0
+    )
 
     @property
     def remote_hosts(self) -> list[str] | None:

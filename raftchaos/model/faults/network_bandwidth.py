@@ -18,8 +18,8 @@ class NetworkBandwidthParameters(NetworkParameters):
     kilobytes_per_second: Annotated[
         float,
         Meta(ge=1, le=_FAULT_RATE_KB),
-        "The rate of each interface and direction, all headers counted, in kilobytes (1000 bytes) a second, 1 to "
-        "10000000; default 64.",
+        "The rate of each interface and direction, all headers counted, in kilobytes (1000 bytes) per second, 1 "
+        "to 10000000; default 64.",
     ] = 64.0
     direction: Annotated[
         Direction, "Which packets are slowed: both (the default), incoming (to this node), or outgoing (to the hosts)."

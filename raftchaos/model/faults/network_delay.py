@@ -16,16 +16,16 @@ class NetworkDelayParameters(NetworkParameters):
     delay_ms: Annotated[Milliseconds, "Delay of the packets, in milliseconds, 0 to 600000; default 100."] = 100.0
     jitter_ms: Annotated[
         Milliseconds,
-        "Each delay is drawn evenly from delayMs - jitterMs to delayMs + jitterMs, so that packets may overtake "
-        "each other; in milliseconds, 0 to 600000; default 0.",
+        "Each delay is drawn uniformly from delayMs - jitterMs to delayMs + jitterMs, so that packets may "
+        "overtake each other; in milliseconds, 0 to 600000; default 0.",
     ] = 0.0
     duplicate_percent: Annotated[
         Percent,
-        "Share of the packets that leave twice; default 0. Beside a network_bandwidth on the same interface "
-        "packets of both are then only slowed.",
+        "Share of the packets that are duplicated; default 0. With a network_bandwidth fault on the same "
+        "interface, packets that match both faults are only slowed.",
     ] = 0.0
     reorder_percent: Annotated[
-        Percent, "Share of the packets that leave without the delay, before earlier ones; default 0."
+        Percent, "Share of the packets that are sent without the delay, ahead of earlier ones; default 0."
     ] = 0.0
     corrupt_percent: Annotated[Percent, "Share of the packets in which one bit is flipped; default 0."] = 0.0
 
@@ -33,7 +33,7 @@ class NetworkDelayParameters(NetworkParameters):
         if not (self.delay_ms or self.jitter_ms or self.duplicate_percent or self.corrupt_percent):
             return MissingField("a delay, a jitter, duplicates or damage, or nothing would happen")
         if self.reorder_percent and not self.delay_ms:
-            return FieldConflict("delayMs above 0 beside reorderPercent: what is not delayed is in order")
+            return FieldConflict("delayMs above 0 together with reorderPercent: only delayed packets can be overtaken")
         return super().validate()
 
 

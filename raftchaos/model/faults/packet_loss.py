@@ -12,7 +12,7 @@ from raftchaos.model.values import SomePercent
 class PacketLossParameters(NetworkParameters):
     """Drops each packet at random, independently of the packets before it."""
 
-    percent: Annotated[SomePercent, "Share of the packets that vanish, above 0, at most 100; default 10."] = 10.0
+    percent: Annotated[SomePercent, "Share of the packets that are dropped, above 0, at most 100; default 10."] = 10.0
     direction: Annotated[
         Direction, "Which packets are lost: both (the default), incoming (to this node), or outgoing (to the hosts)."
     ] = "both"

@@ -26,7 +26,7 @@ class PacketRejectParameters(NetworkParameters):
 
     def validate(self) -> Violation | None:
         if self.answer == "tcpReset" and self.protocol not in (None, "tcp"):
-            return FieldConflict("an ICMP answer such as portUnreachable, since tcpReset is of TCP only")
+            return FieldConflict("an ICMP message such as portUnreachable, since tcpReset applies only to TCP")
         return super().validate()
 
 

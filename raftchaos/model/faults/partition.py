@@ -12,7 +12,7 @@ class PartitionParameters(NetworkParameters):
     """Drops packets silently, as in a network partition."""
 
     direction: Annotated[
-        Direction, "Which packets vanish: both (the default), incoming (to this node), or outgoing (to the hosts)."
+        Direction, "Which packets are dropped: both (the default), incoming (to this node), or outgoing (to the hosts)."
     ] = "both"
 
 

@@ -17,7 +17,7 @@ class PodKillParameters(OneShotParameters):
 
     grace_seconds: Annotated[
         Annotated[int, Meta(ge=0, le=3600)] | None,
-        "How long its processes have to end, 0 to 3600; absent: as long as the pod says.",
+        "Seconds that the pod's processes get to exit, 0 to 3600; if omitted, the pod's own grace period.",
     ] = None
 
 

@@ -63,7 +63,7 @@ class ProcessKillParameters(SelectedProcesses):
     ] = "SIGKILL"
     count: Annotated[
         Annotated[int, Meta(ge=1, le=limits.RUN_TARGETS)] | None,
-        "How many of the processes are signalled each time, drawn by the task's seed; absent: all.",
+        "How many of the processes are signalled each time, drawn by the task's seed; if omitted, all.",
     ] = None
     every: Repetitions = None
 

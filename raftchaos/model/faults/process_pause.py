@@ -19,6 +19,6 @@ FAULT = FaultType(
     summary="processes are frozen with their connections open, and continue afterwards",
     shows="slow",
     revert_seconds=0.5,
-    deed="while it was to stand still",
+    deed="while it was to be paused",
     example={"name": "checkout*"},
 )

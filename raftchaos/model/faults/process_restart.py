@@ -26,12 +26,12 @@ class ProcessRestartParameters(ProcessSelection):
             str, Meta(max_length=255), Rule(_UNIT.fullmatch, "the full name of a systemd unit, such as nginx.service")
         ]
         | None,
-        "A systemd unit with its ending, e.g. nginx.service; needs systemd.",
+        "A systemd unit with its suffix, e.g. nginx.service; needs systemd.",
     ] = None
     command: Annotated[
         Command | None,
-        "An executable in the folder that the peer's operator allows (by its file name), and its arguments; run "
-        "without a shell. Select the restarted processes too, so that they can be counted.",
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
+        "shell. Select the restarted processes too, so that they can be counted.",
     ] = None
     every: Repetitions = None
 
@@ -41,7 +41,7 @@ class ProcessRestartParameters(ProcessSelection):
         if self.unit is not None and self.selects:
             return FieldConflict("a unit alone: it names its processes itself")
         if self.command is not None and not self.selects:
-            return FieldConflict(f"beside the command {SELECTION_RULE}")
+            return FieldConflict(f"the command together with {SELECTION_RULE}")
         return super().validate()
 
 

@@ -17,7 +17,9 @@ class ScaleParameters(FaultParameters):
     only_in_pods = True
     of_makers = True
 
-    replicas: Annotated[int, Meta(ge=0, le=limits.PODS), "How many pods it has meanwhile, 0 to 100; default 0."] = 0
+    replicas: Annotated[
+        int, Meta(ge=0, le=limits.PODS), "Number of replicas while the fault is active, 0 to 100; default 0."
+    ] = 0
 
 
 FAULT = FaultType(

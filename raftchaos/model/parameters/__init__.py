@@ -28,7 +28,7 @@ class Pulse(Part):
     """
 
     active_seconds: Annotated[_Span, "How long the fault is active each time, in seconds, 0.1 to a day."]
-    dormant_seconds: Annotated[_Span, "How long it is off in between, in seconds, 0.1 to a day."]
+    dormant_seconds: Annotated[_Span, "How long it is inactive in between, in seconds, 0.1 to a day."]
     initial_delay_seconds: Annotated[
         float,
         Meta(ge=0, le=limits.STEP_DURATION),
@@ -88,14 +88,15 @@ class Parameters(Part):
 
 Pulses = Annotated[
     Pulse | None,
-    "Turns the fault on and off: {activeSeconds, dormantSeconds, initialDelaySeconds}; absent: it is always on.",
+    "Activates the fault in pulses: {activeSeconds, dormantSeconds, initialDelaySeconds}; if omitted, it is "
+    "always active.",
 ]
 """The parameter `pulse` of every continuous fault."""
 
 Repetitions = Annotated[
     Every | None,
-    "Repeats it while the step lasts: {seconds} for a fixed interval, {meanSeconds} for random ones; absent: it is "
-    "done once, and the step ends when its targets serve again.",
+    "Repeats it while the step lasts: {seconds} for a fixed interval, {meanSeconds} for random ones; if "
+    "omitted, it is done once, and the step ends when its targets serve again.",
 ]
 """The parameter `every` of every one-shot fault."""
 

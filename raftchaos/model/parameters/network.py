@@ -118,10 +118,12 @@ class NamespaceParameters(FaultParameters):
 
     namespace: Annotated[
         Namespace | None,
-        "The network namespace, as {name}, {pid} or {container}; absent: the one that the peer is in, or that of "
-        "the pod.",
+        "The network namespace, as {name}, {pid} or {container}; if omitted, the one that the peer is in, or that "
+        "of the pod.",
     ] = None
-    interface: Annotated[Interface | None, "Only traffic through this network interface; absent: through any."] = None
+    interface: Annotated[
+        Interface | None, "Only traffic through this network interface; if omitted, any interface."
+    ] = None
 
     @property
     def remote_hosts(self) -> list[str] | None:
@@ -141,8 +143,8 @@ class NetworkParameters(NamespaceParameters):
 
     hosts: Annotated[
         Hosts | None,
-        "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of them. Names are looked up "
-        "again while the fault is active; absent: every host, loopback excepted.",
+        "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of them. Names are looked "
+        "up again while the fault is active; if omitted, every host, loopback excepted.",
     ] = None
     ports: Annotated[
         Ports | None, "Remote ports, for services that this node calls: a number, a range (8000-8010), or a list."
@@ -151,7 +153,8 @@ class NetworkParameters(NamespaceParameters):
         Ports | None, "Local ports, for services of this node: a number, a range (8000-8010), or a list."
     ] = None
     protocol: Annotated[
-        Literal["tcp", "udp", "icmp"] | None, "Only packets of this protocol (icmp: ICMPv6 too); absent: of any."
+        Literal["tcp", "udp", "icmp"] | None,
+        "Only packets of this protocol (icmp: ICMPv6 too); if omitted, any protocol.",
     ] = None
 
     @property
@@ -165,5 +168,5 @@ class NetworkParameters(NamespaceParameters):
 
     def validate(self) -> Violation | None:
         if self.protocol == "icmp" and (self.ports or self.local_ports):
-            return FieldConflict("no ports beside the protocol icmp, which has none")
+            return FieldConflict("no ports together with the protocol icmp, which has none")
         return super().validate()

@@ -40,8 +40,8 @@ class ConnectionMatch(Part):
     client_address: Annotated[Networks | None, "IP address or network (CIDR) of the client, or a list of them."] = None
     host: Annotated[
         Hosts | None,
-        "Host that the client names in its TLS handshake (SNI), e.g. api.example.com, or a list; * is any characters. "
-        "A connection without TLS does not match.",
+        "Host that the client names in its TLS handshake (SNI), e.g. api.example.com, or a list; * matches any "
+        "characters. A connection without TLS does not match.",
     ] = None
 
     @property
@@ -54,7 +54,7 @@ class BodyRange(Part):
     """A range of body sizes."""
 
     min: Annotated[Traffic, "At least this many bytes; default 0."] = 0
-    max: Annotated[Traffic | None, "At most this many bytes; absent: any."] = None
+    max: Annotated[Traffic | None, "At most this many bytes; if omitted, any."] = None
 
 
 class RequestMatch(ConnectionMatch):
@@ -62,14 +62,14 @@ class RequestMatch(ConnectionMatch):
 
     method: Annotated[Tokens | None, "Method of the request, e.g. GET, or a list."] = None
     path: Annotated[
-        Paths | None, "Path of the request without its query, e.g. /api/*, or a list; * is any characters."
+        Paths | None, "Path of the request without its query, e.g. /api/*, or a list; * matches any characters."
     ] = None
     header: Annotated[
-        MatchedTexts | None, "Headers by name with the value that they must have, or a list; * is any characters."
+        MatchedTexts | None, "Headers by name with the value that they must have, or a list; * matches any characters."
     ] = None
     query: Annotated[
         Annotated[dict[str, Annotated[Globs, SECRET]], Meta(max_length=limits.MATCH_VALUES)] | None,
-        "Parameters of the query by name with their value, or a list; * is any characters.",
+        "Parameters of the query by name with their value, or a list; * matches any characters.",
     ] = None
     body_bytes: Annotated[
         BodyRange | None,
@@ -88,7 +88,7 @@ class HttpMatch(RequestMatch):
 class Sample(Part):
     """A percentage of the users. A hash keyed with the task's seed selects the same users on every node."""
 
-    percent: Annotated[Percent, "How many of them, in percent, 0 to 100."]
+    percent: Annotated[Percent, "Size of the sample, in percent, 0 to 100."]
     by: Annotated[
         Client,
         "What identifies a user: clientAddress (the default), connection, header:NAME, cookie:NAME, or trace: the "
@@ -120,23 +120,23 @@ class ProxyParameters(FaultParameters):
 
     proxy: Annotated[
         Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.PROXIES), ONCE, ONE_OR_MORE] | None,
-        "Name of one of the node's proxies, or a list; absent: all proxies of the node.",
+        "Name of one of the node's proxies, or a list; if omitted, all proxies of the node.",
     ] = None
     calls: Annotated[
         Called | None,
         "In pods: the fault affects their TLS calls to this HOST or HOST:PORT (default 443), e.g. api.stripe.com; "
-        "absent: the calls that they get.",
+        "if omitted, their incoming calls.",
     ] = None
     probability: Annotated[
-        Probability, "Share of the connections that are touched, 0 to 1; default 1; 0 touches nothing."
+        Probability, "Share of the connections that are affected, 0 to 1; default 1; 0 affects none."
     ] = 1.0
     match: Annotated[
-        ConnectionMatch | None, "Only connections for which all fields match: {clientAddress, host}; absent: all."
+        ConnectionMatch | None, "Only connections for which all fields match: {clientAddress, host}; if omitted, all."
     ] = None
     sample: Annotated[
         Sample | None,
-        "Only a part of the clients, the same on every node: {percent, by}; the others are counted as the control "
-        "group.",
+        "Affect only a sample of the clients, the same on every node: {percent, by}; the others are counted as "
+        "the control group.",
     ] = None
     order: Annotated[int, INTERNAL] = 0
 
@@ -155,8 +155,8 @@ class ConnectionFaultParameters(ProxyParameters):
 
     sample: Annotated[
         ConnectionSample | None,
-        "Only a part of the clients, the same on every node: {percent, by}; the others are counted as the control "
-        "group.",
+        "Affect only a sample of the clients, the same on every node: {percent, by}; the others are counted as "
+        "the control group.",
     ] = None
 
 
@@ -164,16 +164,17 @@ class PickedRequestParameters(ProxyParameters):
     """The parameters of a fault that selects HTTP requests."""
 
     probability: Annotated[
-        Probability, "Share of the requests that are touched, 0 to 1; default 1; 0 touches nothing."
+        Probability, "Share of the requests that are affected, 0 to 1; default 1; 0 affects none."
     ] = 1.0
     match: Annotated[
         RequestMatch | None,
         "Only requests for which all fields match: {clientAddress, host, method, path, header, query, bodyBytes}; "
-        "absent: all.",
+        "if omitted, all.",
     ] = None
     sample: Annotated[
         Sample | None,
-        "Only a part of the users, the same on every node: {percent, by}; the others are counted as the control group.",
+        "Affect only a sample of the users, the same on every node: {percent, by}; the others are counted as the "
+        "control group.",
     ] = None
 
 
@@ -189,7 +190,7 @@ class ResponseFaultParameters(RequestFaultParameters):
     match: Annotated[
         HttpMatch | None,
         "Only requests for which all fields match: {clientAddress, host, method, path, header, query, bodyBytes, "
-        "status}; absent: all.",
+        "status}; if omitted, all.",
     ] = None
 
 
@@ -198,8 +199,8 @@ class EitherFaultParameters(ResponseFaultParameters):
 
     probability: Annotated[
         Probability,
-        "Share of the connections (with a matcher or sample of HTTP: of the requests) that are touched, 0 to 1; "
-        "default 1; 0 touches nothing.",
+        "Share of the connections (with a matcher or sample of HTTP: of the requests) that are affected, 0 to 1; "
+        "default 1; 0 affects none.",
     ] = 1.0
 
     def asks_for_http(self) -> bool:

@@ -39,7 +39,7 @@ def _is_word(text: str) -> bool:
 AbsolutePath = Annotated[str, Meta(max_length=limits.FAULT_PATH), Rule(_is_path, "an absolute path without ..")]
 """An absolute path without `..` components."""
 Pattern = Annotated[
-    str, Meta(max_length=_FAULT_PATTERN), Rule(_is_pattern, "printable text, with * and ? for what may be there")
+    str, Meta(max_length=_FAULT_PATTERN), Rule(_is_pattern, "printable text, with * and ? as wildcards")
 ]
 """A shell-style pattern with `*`, `?` and `[...]`. It must match the whole text."""
 Word = Annotated[str, Meta(min_length=1, max_length=_FAULT_PATTERN), Rule(_is_word, "printable text without spaces")]
@@ -58,7 +58,7 @@ class ProcessSelection(Parameters):
 
     in_pods = True
 
-    pid_file: Annotated[AbsolutePath | None, "A file that holds the process's number."] = None
+    pid_file: Annotated[AbsolutePath | None, "A file that holds the process ID."] = None
     name: Annotated[
         Pattern | None, "Pattern of the process name, or of its program's file name, e.g. nginx or java*."
     ] = None

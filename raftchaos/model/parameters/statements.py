@@ -13,7 +13,7 @@ class StatementMatch(ConnectionMatch):
 
     query: Annotated[
         Globs | None,
-        "Its text with single spaces, in capitals or not, such as update orders*, or a list. Commits fail only if "
+        "Its text with single spaces, ignoring case, such as update orders*, or a list. Commits fail only if "
         "`commit` is named.",
     ] = None
 
@@ -26,5 +26,5 @@ class StatementFaultParameters(ConnectionFaultParameters):
     ] = 1.0
     match: Annotated[
         StatementMatch | None,
-        "Only statements for which all fields match: {clientAddress, host, query}; absent: all that write.",
+        "Only statements for which all fields match: {clientAddress, host, query}; if omitted, all that write.",
     ] = None

@@ -45,7 +45,7 @@ def _is_address(text: str) -> bool:
 
 def _regex(text: str) -> Violation | None:
     problem = problem_of(text)
-    return InvalidValue(f"a regular expression of RE2 ({problem})") if problem else None
+    return InvalidValue(f"an RE2 regular expression ({problem})") if problem else None
 
 
 def _is_path(text: str) -> bool:
@@ -98,14 +98,16 @@ Text = Annotated[str, Meta(min_length=1, max_length=limits.PROBE_TEXT)]
 Url = Annotated[
     str,
     Meta(max_length=limits.PROBE_TEXT),
-    Rule(is_url, "a URL, as http://shop.example:8080/health"),
+    Rule(is_url, "a URL, such as http://shop.example:8080/health"),
     SECRET_URL,
     TO_URL,
 ]
 """An HTTP or HTTPS URL."""
 
 Address = Annotated[
-    str, Rule(_is_address, "HOST:PORT, as redis.example:6379 or [::1]:6379"), Leads(lambda text: parse_address(text)[0])
+    str,
+    Rule(_is_address, "HOST:PORT, such as redis.example:6379 or [::1]:6379"),
+    Leads(lambda text: parse_address(text)[0]),
 ]
 """The HOST:PORT address of a service."""
 
@@ -122,7 +124,7 @@ class KeptSecret(Part):
     value_from: Annotated[
         str,
         Rule(re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}").fullmatch, "the name of a file"),
-        "Name of the file, in the folder of the host that is asked.",
+        "Name of the file, in the folder of the host that the request is sent to.",
     ]
 
 
@@ -142,10 +144,12 @@ class WebParameters(Part):
     url: Annotated[Url, "URL, such as http://shop.example:8080/health; redirects are not followed."]
     headers: Annotated[
         AskedHeaders | None,
-        "Headers of the request by name; the value may be a secret of the asking peer, `{valueFrom: NAME}`.",
+        "Headers of the request by name; the value may be a secret of the peer that runs the probe, `{valueFrom: "
+        "NAME}`.",
     ] = None
     ca_file: Annotated[
-        FilePath | None, "File on the asking node with the trusted certificates (PEM), instead of the system's."
+        FilePath | None,
+        "File on the node that runs the probe, with the trusted certificates (PEM), instead of the system's.",
     ] = None
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
     proxy_url: Annotated[
@@ -163,7 +167,7 @@ class WebParameters(Part):
         if not self.secret:
             return None
         if any(name.lower() == "host" for name in self.headers or {}):
-            return FieldConflict("no header Host beside a secret, which is for the host of the URL alone")
+            return FieldConflict("no Host header together with a secret, which may be sent only to the host of the URL")
         is_authenticated = self.verify and self.url.lower().startswith("https:")
         if not is_authenticated:
             return FieldConflict("https and verify: true for a secret, or others could pose as its host")
@@ -177,7 +181,7 @@ class ServerParameters(WebParameters):
         if violation := super().validate():
             return violation
         if "?" in self.url or "#" in self.url:
-            return InvalidValue("a url without ? and #: the question follows it")
+            return InvalidValue("a url without ? and #: the path and query of the request are appended to it")
         return None
 
 
@@ -200,7 +204,7 @@ class TextExpected(Part):
 
     contains: Annotated[Text | None, "Text that it contains."] = None
     matches: Annotated[
-        Regex | None, "Regular expression (of RE2) that matches somewhere in it; (?i) before it ignores case."
+        Regex | None, "Regular expression (RE2) that matches somewhere in it; (?i) before it ignores case."
     ] = None
 
 

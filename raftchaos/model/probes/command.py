@@ -24,8 +24,8 @@ class CommandParameters(Part):
         Meta(min_length=1, max_length=32),
         Rule(is_command, COMMAND_RULE),
         SECRET_ARGUMENTS,
-        "File name of an executable in the peer's --plugins folder, then its arguments. `pg_isready` and `redis-cli "
-        "ping` succeed also while nobody can log in: run a query instead.",
+        "File name of an executable in the peer's --plugins folder, then its arguments. `pg_isready` and "
+        "`redis-cli ping` succeed even when logins fail: run a query instead.",
     ]
 
 
@@ -39,9 +39,9 @@ class CommandExpected(AnswersExpected):
 def doubt(command: Sequence[str], *, reads_output: bool) -> str | None:
     """Return a warning if the command is known to succeed even when its service is unusable, or else None."""
     if command[0] == "pg_isready":
-        return "pg_isready succeeds also while nobody can log in: run a query with psql"
+        return "pg_isready succeeds even when logins fail: run a query with psql"
     if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:
-        return f"{command[0]} ping exits with 0 also if the server refuses it: expect the output PONG"
+        return f"{command[0]} ping exits with 0 even if the server refuses it: expect the output PONG"
     return None
 
 

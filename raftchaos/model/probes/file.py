@@ -26,7 +26,7 @@ class FileExpected(AnswersExpected):
 
     contains: Annotated[Text | None, "Text that it contains."] = None
     matches: Annotated[
-        Regex | None, "Regular expression (of RE2) that matches somewhere in it; (?i) before it ignores case."
+        Regex | None, "Regular expression (RE2) that matches somewhere in it; (?i) before it ignores case."
     ] = None
     exists: Annotated[bool, "Whether it exists; default true."] = True
     changed_within_seconds: Annotated[

@@ -17,7 +17,7 @@ def _json_path(text: str) -> Violation | None:
     from raftchaos.json_paths import problem_of_path  # Deferred, because few documents contain a JSONPath.
 
     problem = problem_of_path(text)
-    return InvalidValue(f"a JSONPath, as $.status or $.items[0].name ({problem})") if problem else None
+    return InvalidValue(f"a JSONPath, such as $.status or $.items[0].name ({problem})") if problem else None
 
 
 class HttpParameters(WebParameters):
@@ -27,7 +27,7 @@ class HttpParameters(WebParameters):
     body: Annotated[SentBody | None, "Body of the request: text, or data that is sent as JSON."] = None
     keep_alive: Annotated[
         bool,
-        "Whether the connection is kept for the next request, as by clients that run for long; default false: each "
+        "Whether the connection is kept for the next request, as long-running clients do; default false: each "
         "request has a new one. Some faults hit only new connections, others only old ones.",
     ] = False
 
@@ -45,7 +45,7 @@ class BodyExpected(TextExpected):
 
     def validate(self) -> Violation | None:
         if self.equals is not None and self.json_path is None:
-            return FieldConflict("jsonPath beside equals, to say where that value is")
+            return FieldConflict("jsonPath together with equals, to say where that value is")
         if self.contains is None and self.matches is None and self.json_path is None:
             return MissingField("contains, matches or jsonPath")
         return None
@@ -54,13 +54,13 @@ class BodyExpected(TextExpected):
 class HttpExpected(AnswersExpected):
     """The expected response. All given fields must match."""
 
-    status: Annotated[Statuses | None, "Status of the answer, such as 200 or 2xx, or a list; default: any of 2xx."] = (
-        None
-    )
-    below_ms: Annotated[Latency | None, "The whole answer arrives in less than this many milliseconds."] = None
+    status: Annotated[
+        Statuses | None, "Status code of the response, such as 200 or 2xx, or a list; default: any of 2xx."
+    ] = None
+    below_ms: Annotated[Latency | None, "The whole response arrives in less than this many milliseconds."] = None
     headers: Annotated[
         Annotated[dict[Token, Globs], Meta(max_length=limits.MATCH_VALUES)] | None,
-        "Headers of the answer, each with its value or a list of allowed values; * stands for any characters.",
+        "Headers of the response, each with its value or a list of allowed values; * stands for any characters.",
     ] = None
     body: Annotated[
         BodyExpected | None,
@@ -74,7 +74,7 @@ PROBE = ProbeType(
     type="http",
     parameters=HttpParameters,
     expect=HttpExpected,
-    summary="an HTTP request gets the expected answer",
+    summary="an HTTP request gets the expected response",
     example=_EXAMPLE,
     finds="the number at `jsonPath`",
 )

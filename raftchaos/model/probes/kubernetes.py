@@ -21,7 +21,7 @@ class KubernetesParameters(Part):
 
     selector: Annotated[
         Annotated[dict[_Label, _Label], Meta(min_length=1, max_length=limits.LABELS)] | None,
-        "Labels that a pod must have, all of them; absent: all pods of the namespace.",
+        "Labels that a pod must have, all of them; if omitted, all pods of the namespace.",
     ] = None
     namespace: Annotated[_Name, "Their namespace; default: default."] = "default"
 
@@ -32,11 +32,11 @@ class KubernetesExpected(AnswersExpected):
     ready_at_least: Annotated[_Count, "Minimum number that are ready; default 1."] = 1
     not_ready_at_most: Annotated[
         _Count | None,
-        "Maximum number that are not ready, except those of finished jobs; absent: any number.",
+        "Maximum number that are not ready, except those of finished jobs; if omitted, any number.",
     ] = None
     restarts_at_most: Annotated[
         _Count | None,
-        "Maximum number of restarts of their containers since the probe began; absent: any number.",
+        "Maximum number of restarts of their containers since the probe began; if omitted, any number.",
     ] = None
 
 

@@ -31,11 +31,11 @@ class ProcessExpected(AnswersExpected):
     """The expected number of running processes. A frozen process does not count as running."""
 
     at_least: Annotated[_Count, "At least this many; default 1."] = 1
-    at_most: Annotated[_Count | None, "At most this many; absent: any number."] = None
+    at_most: Annotated[_Count | None, "At most this many; if omitted, any number."] = None
 
     def validate(self) -> Violation | None:
         if not self.at_least and self.at_most is None:
-            return FieldConflict("atMost beside atLeast: 0, or it always holds")
+            return FieldConflict("atMost together with atLeast: 0, or it always holds")
         if self.at_most is not None and self.at_most < self.at_least:
             return FieldConflict(f"an atLeast of no more than {self.at_most}, which is atMost")
         return None

@@ -19,10 +19,10 @@ class TrafficParameters(Part):
 
     proxy: Annotated[
         Annotated[str, Meta(min_length=1, max_length=limits.PROXY_NAME)] | None,
-        "Only what comes through the proxies of this name; absent: through all, also those with faults.",
+        "Only what comes through the proxies of this name; if omitted, through all, also those with faults.",
     ] = None
     endpoint: Annotated[
-        _Endpoint | None, "Only requests of this endpoint, as `raftchaos analytics` names it; absent: all."
+        _Endpoint | None, "Only requests of this endpoint, as `raftchaos analytics` names it; if omitted, all."
     ] = None
     load: Annotated[
         _Endpoint | None,
@@ -47,13 +47,13 @@ class TrafficExpected(Part):
     error_share_below: Annotated[
         Share | None,
         "At most this share of the requests fails, above 0 and below 1, such as 0.01. A request counts once, when "
-        "it ends. An answer of 500 or above is a failure, of a load one of 400 or above; so 404 and 429 through a "
-        "proxy are none. An error with which Redis, PostgreSQL or MySQL say that they cannot serve, such as READONLY, "
-        "is a failure. One burst of `hiccupSeconds` does not count.",
+        "it ends. A status of 500 or above is a failure (for a load, 400 or above), so 404 and 429 through a "
+        "proxy are not failures. An error with which Redis, PostgreSQL or MySQL say that they cannot serve, such "
+        "as READONLY, is a failure. One burst of `hiccupSeconds` does not count.",
     ] = None
-    latency: Annotated[LatencyPromise | None, "How fast they are answered: {belowMs, forShare}."] = None
+    latency: Annotated[LatencyPromise | None, "Latency objective: {belowMs, forShare}."] = None
     requests_per_second_above: Annotated[
-        Annotated[float, Meta(gt=0, le=1e9)] | None, "More than this many requests a second succeed."
+        Annotated[float, Meta(gt=0, le=1e9)] | None, "More than this many requests per second succeed."
     ] = None
 
     def validate(self) -> Violation | None:
@@ -67,6 +67,6 @@ PROBE = ProbeType(
     type="traffic",
     parameters=TrafficParameters,
     expect=TrafficExpected,
-    summary="what the peers' proxies relay: share of errors, latency, requests a second",
+    summary="what the peers' proxies relay: share of errors, latency, requests per second",
     example={"expect": {"errorShareBelow": 0.01}},
 )

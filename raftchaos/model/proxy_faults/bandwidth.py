@@ -17,12 +17,12 @@ class BandwidthParameters(ConnectionFaultParameters):
     kilobytes_per_second: Annotated[
         float,
         Meta(ge=1e-3, le=limits.TRAFFIC_BYTES / 1000),
-        "The limit, in kilobytes (1000 bytes) a second, for each direction by itself.",
+        "The limit, in kilobytes (1000 bytes) per second, for each direction separately.",
     ]
     shared_by: Annotated[
         Literal["connection", "proxy"],
-        "connection (the default): each has the limit for itself; proxy: all connections of the proxy share it, as "
-        "a link.",
+        "connection (the default): each connection has its own limit; proxy: all connections of the proxy share "
+        "it, as on a network link.",
     ] = "connection"
     direction: Annotated[Direction, "Which data is limited: downstream (the default), upstream, or both."] = (
         "downstream"

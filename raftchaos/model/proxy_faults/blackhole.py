@@ -18,7 +18,7 @@ class BlackholeParameters(ConnectionFaultParameters):
     ] = 0.0
     direction: Annotated[
         Direction,
-        "Which data is held: downstream (answers of the service, the default), upstream (requests to it), or both.",
+        "Which data is held: downstream (responses from the service, the default), upstream (requests to it), or both.",
     ] = "downstream"
     afterwards: Annotated[
         Literal["resume", "close"],

@@ -15,8 +15,8 @@ class CorruptParameters(ConnectionFaultParameters):
 
     mode: Annotated[
         Literal["bitFlips", "randomBytes", "truncation"],
-        "bitFlips (the default): one bit of a byte is turned; randomBytes: a byte becomes another; truncation: of "
-        "a burst only the first half arrives.",
+        "bitFlips (the default): one bit of a byte is flipped; randomBytes: a byte is replaced with a random one; "
+        "truncation: only the first half of a burst arrives.",
     ] = "bitFlips"
     rate: Annotated[
         Probability, "Share of the bytes that are damaged, 0 to 0.1; of the bursts (truncation) 0 to 1; default 0.001."

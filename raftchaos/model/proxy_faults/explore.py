@@ -54,7 +54,7 @@ class ExploreParameters(ProxyParameters):
 
     in_pods = False
 
-    exploration: Annotated[dict[str, Any], "What is searched: an `Exploration` as plain data."]
+    exploration: Annotated[dict[str, Any], "What to explore: an `Exploration` as plain data."]
 
     def explored(self) -> Exploration:
         """Decode the parameter `exploration`.
@@ -77,6 +77,6 @@ FAULT = ProxyFaultType(
     type="explore",
     parameters=ExploreParameters,
     protocol="tcp",
-    summary="requests through proxies draw the faults of a search for weak spots",
-    deed="while weak spots were searched",
+    summary="requests through proxies get the faults that an exploration chooses",
+    deed="during the search for weak spots",
 )

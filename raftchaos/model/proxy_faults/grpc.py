@@ -33,7 +33,7 @@ StatusName = Literal[
 HTTP_STATUSES: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
 """The HTTP equivalent of each gRPC status, indexed by its number (google/rpc/code.proto)."""
 DELAY_MS: Final = 1000.0
-_CODE = Expected("a status code of gRPC that is an error, as UNAVAILABLE or 14")
+_CODE = Expected("a gRPC error status code, such as UNAVAILABLE or 14")
 
 
 def code_of(status: str | int) -> int:
@@ -45,35 +45,37 @@ class CallMatch(ConnectionMatch):
     """Selects calls. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     path: Annotated[
-        Paths | None, "Service and method, as /shop.Cart/* or */AddItem, or a list; * is any characters."
+        Paths | None, "Service and method, such as /shop.Cart/* or */AddItem, or a list; * matches any characters."
     ] = None
     header: Annotated[
-        MatchedTexts | None, "Metadata by name with the value that it must have, or a list; * is any characters."
+        MatchedTexts | None, "Metadata by name with the value that it must have, or a list; * matches any characters."
     ] = None
 
 
 class GrpcParameters(ProxyParameters):
     """Fails, aborts or delays gRPC calls. Calls over TLS pass unchanged unless the proxy terminates TLS."""
 
-    probability: Annotated[
-        Probability, "Share of the calls that are touched, 0 to 1; default 1; 0 touches nothing."
-    ] = 1.0
+    probability: Annotated[Probability, "Share of the calls that are affected, 0 to 1; default 1; 0 affects none."] = (
+        1.0
+    )
     match: Annotated[
-        CallMatch | None, "Only calls for which all fields match: {clientAddress, host, path, header}; absent: all."
+        CallMatch | None, "Only calls for which all fields match: {clientAddress, host, path, header}; if omitted, all."
     ] = None
     sample: Annotated[
         Sample | None,
-        "Only a part of the users, the same on every node: {percent, by}; the others are counted as the control group.",
+        "Affect only a sample of the users, the same on every node: {percent, by}; the others are counted as the "
+        "control group.",
     ] = None
     action: Annotated[
         Literal["status", "abort", "delay"],
-        "status (the default): a call is answered with an error, the service never sees it; abort: it is cut after "
-        "some messages; delay: its messages and its end are late. The last two touch open calls, too.",
+        "status (the default): the call fails without reaching the service; abort: it is cut off after some "
+        "messages; delay: its messages and its end are delayed. The last two also affect calls that are already "
+        "open.",
     ] = "status"
     status: Annotated[
         StatusName | Annotated[int, Meta(ge=1, le=16)] | None,
         _CODE,
-        "Status code by name or number, e.g. UNAVAILABLE or 14 (the default of status); for abort, absent: the "
+        "Status code by name or number, e.g. UNAVAILABLE or 14 (the default of status); if abort has none, the "
         "stream is reset (RST_STREAM), which clients report as INTERNAL.",
     ] = None
     message: Annotated[
@@ -86,14 +88,16 @@ class GrpcParameters(ProxyParameters):
     ] = 1
     delay_ms: Annotated[
         Milliseconds | None,
-        "Delay of a message (delay; absent: 1000) or of the error (status; absent: 0), in milliseconds, 0 to 600000.",
+        "Delay of a message (delay; if omitted, 1000) or of the error (status; if omitted, 0), in milliseconds, 0 "
+        "to 600000.",
     ] = None
     jitter_ms: Annotated[
-        Milliseconds, "Delays are drawn evenly from delayMs - jitterMs to delayMs + jitterMs, none below 0; default 0."
+        Milliseconds,
+        "Delays are drawn uniformly from delayMs - jitterMs to delayMs + jitterMs, none below 0; default 0.",
     ] = 0.0
     direction: Annotated[
         Direction,
-        "Whose messages are counted or delayed: downstream (of the service, the default), upstream (of the "
+        "Whose messages are counted or delayed: downstream (from the service, the default), upstream (from the "
         "client), or both.",
     ] = "downstream"
     name_fault: Annotated[bool, "Whether the response metadata raftchaos-fault names the fault; default false."] = False
@@ -105,6 +109,6 @@ FAULT = ProxyFaultType(
     protocol="http",
     summary="gRPC calls fail with a status, break off after some messages, or are late",
     shows="wrong",
-    deed="while its calls were touched",
+    deed="while its calls were disrupted",
     example={"action": "status", "probability": 0.1},
 )

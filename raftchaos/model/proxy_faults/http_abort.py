@@ -22,8 +22,8 @@ class HttpAbortParameters(ResponseFaultParameters):
     ] = None
     ending: Annotated[
         Literal["reset", "close", "stall", "complete"],
-        "What happens then. reset (the default) and close: the connection ends, by RST or FIN. stall: nothing more "
-        "arrives until the fault ends. complete: the response ends as if that were all.",
+        "What happens then. reset (the default) and close: the connection ends, by RST or FIN. stall: nothing "
+        "more arrives until the fault ends. complete: the response ends as if the body were complete.",
     ] = "reset"
 
 

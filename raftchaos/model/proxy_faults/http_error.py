@@ -28,42 +28,47 @@ class HttpErrorParameters(RequestFaultParameters):
     """
 
     status_code: Annotated[
-        StatusCode | None, "Status of the answers, 400 to 599; default 503, unless statusCodes is given."
+        StatusCode | None, "Status code of the responses, 400 to 599; default 503, unless statusCodes is given."
     ] = None
     status_codes: Annotated[
         Annotated[list[StatusCode], Meta(min_length=1, max_length=_FAULT_STATUS_CODES)] | None,
-        "Statuses of the answers, each 400 to 599; one is drawn for each answer.",
+        "Status codes, each 400 to 599; one is chosen at random for each response.",
     ] = None
     provider: Annotated[
         Provider | None,
-        "Whose form the errors have, so that its client library knows them: body, type and headers as anthropic, "
-        "gemini, openai, s3 or stripe send them for that status (as of 2026).",
+        "The provider whose errors are imitated, so that its client library recognizes them: body, content type "
+        "and headers are as anthropic, gemini, openai, s3 or stripe send them for that status (as of 2026).",
     ] = None
     body: Annotated[
-        Body | None, "Body of the answers, text, or data that is sent as JSON; absent: a line that names raftchaos."
+        Body | None,
+        "Body of the responses: text, or data that is sent as JSON; if omitted, a line that names raftchaos.",
     ] = None
     content_type: Annotated[
-        HeaderValue | None, "Its type; absent: application/json for data, text/plain for a text."
+        HeaderValue | None, "Content type of the body; if omitted, application/json for data, text/plain for a text."
     ] = None
     headers: Annotated[
         Annotated[dict[Token, Annotated[HeaderValue, SECRET]], Meta(min_length=1, max_length=_HEADERS)] | None,
-        "Headers of the answers, by name, such as Retry-After.",
+        "Headers of the responses, by name, such as Retry-After.",
     ] = None
     delay_ms: Annotated[
         Milliseconds,
-        "Time until the answer, in milliseconds, 0 to 600000; default 0. A gateway answers 504 after 30000 or so.",
+        "Delay before the response, in milliseconds, 0 to 600000; default 0. A gateway typically returns 504 "
+        "after about 30000.",
     ] = 0.0
     pattern: Annotated[
         Literal["random", "burst", "sequential"],
-        "Which of the requests: random (the default): each by probability; burst: each begins by probability a "
-        "burst of errorsInRow; sequential: the first errorsInRow of each client, then none.",
+        "Which requests fail. random (the default): each fails with the given probability; burst: each starts a "
+        "burst of errorsInRow errors with that probability; sequential: the first errorsInRow requests of each "
+        "client fail, then none.",
     ] = "random"
-    errors_in_row: Annotated[Count, "Errors one after the other, for burst and sequential; default 3."] = 3
+    errors_in_row: Annotated[Count, "Number of consecutive errors, for burst and sequential; default 3."] = 3
     passes_in_row: Annotated[
-        Count | None, "For sequential: requests that pass before the errors begin again; absent: they never do."
+        Count | None, "For sequential: requests that pass before the errors begin again; if omitted, they never do."
     ] = None
     per: Annotated[
-        Client, "What is a client, for sequential: clientAddress (the default), connection, header:NAME or cookie:NAME."
+        Client,
+        "What identifies a client, for sequential: clientAddress (the default), connection, header:NAME or "
+        "cookie:NAME.",
     ] = "clientAddress"
 
     @classmethod

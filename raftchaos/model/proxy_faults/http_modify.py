@@ -42,10 +42,14 @@ class HttpModifyParameters(ResponseFaultParameters):
         Annotated[list[_Name], _FEW, ONE_OR_MORE] | None,
         "Name of a header to remove, or a list.",
     ] = None
-    body: Annotated[Body | None, "Another body, text, or data that is sent as JSON; its type is a header."] = None
-    keep_bytes: Annotated[Traffic | None, "Bytes of the body that arrive, as if that were all; absent: all."] = None
+    body: Annotated[
+        Body | None, "Replacement body: text, or data that is sent as JSON. Set its content type with setHeaders."
+    ] = None
+    keep_bytes: Annotated[
+        Traffic | None, "Bytes of the body that arrive, as if the body were complete; if omitted, all."
+    ] = None
     corrupt_rate: Annotated[
-        Damage | None, "Share of the body's bytes that are damaged, 0 to 0.1, at least the first one; absent: none."
+        Damage | None, "Share of the body's bytes that are damaged, 0 to 0.1, at least the first one; if omitted, none."
     ] = None
 
     def validate(self) -> Violation | None:

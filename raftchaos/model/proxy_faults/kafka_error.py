@@ -76,14 +76,14 @@ class KafkaErrorParameters(ConnectionFaultParameters):
 
     error: Annotated[
         KafkaErrorName,
-        "Kafka's name of it. not_leader_or_follower (the default): the leader has moved; leader_not_available: there "
+        "Kafka's name for the error. not_leader_or_follower (the default): the leader has moved; leader_not_available: there "
         "is none, as Metadata says, too; request_timed_out, not_enough_replicas_after_append: the records are written "
-        "all the same; throttle: a quota is exceeded. Only requests that a broker would answer so get it, unless "
+        "all the same; throttle: a quota is exceeded. Only requests that a broker could fail with this error get it, unless "
         f"`match` has an `api`. All of them: {_NAMES}.",
     ] = "not_leader_or_follower"
     throttle_ms: Annotated[
         Annotated[int, Meta(ge=1, le=300_000)],
-        "For throttle: how long a broker does not listen after each answer to Produce or Fetch, in milliseconds; "
+        "For throttle: how long a broker stops reading after each response to Produce or Fetch, in milliseconds; "
         "default 1000.",
     ] = 1000
     probability: Annotated[
@@ -91,7 +91,7 @@ class KafkaErrorParameters(ConnectionFaultParameters):
     ] = 1.0
     match: Annotated[
         KafkaMatch | None,
-        "Only requests for which all fields match: {clientAddress, host, api, topic, group}; absent: all.",
+        "Only requests for which all fields match: {clientAddress, host, api, topic, group}; if omitted, all.",
     ] = None
 
     @classmethod

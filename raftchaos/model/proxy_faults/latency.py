@@ -56,17 +56,18 @@ class LatencyParameters(EitherFaultParameters):
     quantiles: Annotated[
         _Quantiles | None,
         "Delays as they were measured, in place of latencyMs, jitterMs and distribution: a list of {percent, "
-        "latencyMs}, as of p50 and p99; between two of them delays are drawn evenly.",
+        "latencyMs}, such as p50 and p99; between two of them delays are drawn uniformly.",
     ] = None
     direction: Annotated[
         Direction,
-        "Which data is delayed: downstream (answers of the service, the default), upstream (requests to it), or both.",
+        "Which data is delayed: downstream (responses from the service, the default), upstream (requests to it), "
+        "or both.",
     ] = "downstream"
 
     every_event: Annotated[
         bool,
-        "Whether each event of a stream comes so late after the one before, as from a slow language model; default "
-        "false: the whole stream is late.",
+        "Whether each event of a stream is delayed relative to the previous one, as from a slow language model; "
+        "default false: the whole stream is late.",
     ] = False
 
     def validate(self) -> Violation | None:

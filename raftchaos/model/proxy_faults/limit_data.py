@@ -11,10 +11,12 @@ from raftchaos.model.values import Traffic
 class LimitDataParameters(ConnectionFaultParameters):
     """Closes each connection through a proxy after it has carried a given number of bytes."""
 
-    limit_bytes: Annotated[Traffic, "Bytes that still pass on each connection, counted from when the fault touches it."]
+    limit_bytes: Annotated[
+        Traffic, "Bytes that still pass on each connection, counted from when the fault first affects it."
+    ]
     direction: Annotated[
         Literal["downstream", "upstream"],
-        "Which bytes are counted: downstream (of the service, the default) or upstream (of the client).",
+        "Which bytes are counted: downstream (from the service, the default) or upstream (from the client).",
     ] = "downstream"
 
 

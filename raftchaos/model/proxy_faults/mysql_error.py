@@ -25,7 +25,7 @@ _OF_CLIENTS: Final = {
 def _named(name_or_number: object) -> object:
     """Replace a known error number with its name. Raise `ValueError` for an error that no server sends."""
     if fault := _OF_CLIENTS.get(str(name_or_number)):
-        raise ValueError(f"an error that a server sends; clients make this one themselves: use the fault {fault}")
+        raise ValueError(f"an error that a server sends; clients generate this one themselves: use the fault {fault}")
     return _NAMES.get(str(name_or_number), name_or_number)
 
 
@@ -50,7 +50,7 @@ FAULT = ProxyFaultType(
     type="mysql_error",
     parameters=MySqlErrorParameters,
     protocol="tcp",
-    summary="MySQL or MariaDB refuses statements in its own words, as in a failover",
+    summary="MySQL or MariaDB refuses statements with its native errors, as in a failover",
     shows="wrong",
     deed="while its statements were refused",
     example={"error": "read_only"},

@@ -25,7 +25,9 @@ _NAMES: Final = {code: name for name, code in CODES.items()}
 def _named(name_or_code: object) -> object:
     """Replace a known SQLSTATE with its name. Raise `ValueError` for class 08, the connection exceptions."""
     if str(name_or_code).startswith("08"):
-        raise ValueError("an error that a server sends; a client makes this one of a broken connection: use reset_peer")
+        raise ValueError(
+            "an error that a server sends; clients generate this one when a connection breaks: use reset_peer"
+        )
     return _NAMES.get(str(name_or_code).upper(), name_or_code)
 
 
@@ -66,7 +68,7 @@ FAULT = ProxyFaultType(
     type="postgresql_error",
     parameters=PostgreSqlErrorParameters,
     protocol="tcp",
-    summary="PostgreSQL refuses statements or sessions in its own words, as in a failover",
+    summary="PostgreSQL refuses statements or sessions with its native errors, as in a failover",
     shows="wrong",
     deed="while its statements were refused",
     example={"error": "read_only_sql_transaction"},

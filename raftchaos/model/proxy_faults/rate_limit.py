@@ -18,7 +18,7 @@ def _counts_together(text: str) -> bool:
 class RateLimitParameters(RequestFaultParameters):
     """Limits the rate of HTTP requests with a token bucket. Excess requests get status 429 with Retry-After."""
 
-    requests_per_second: Annotated[float, Meta(ge=1e-6, le=1e6), "Requests a second that pass in the long run."]
+    requests_per_second: Annotated[float, Meta(ge=1e-6, le=1e6), "Sustained rate of requests that pass, per second."]
     burst: Annotated[int, Meta(ge=1, le=1_000_000), "Requests that may arrive at once after a pause; default 1."] = 1
     per: Annotated[
         str,
@@ -32,7 +32,7 @@ FAULT = ProxyFaultType(
     type="rate_limit",
     parameters=RateLimitParameters,
     protocol="http",
-    summary="HTTP requests above a rate are answered with 429",
+    summary="HTTP requests above a rate get a 429 response",
     shows="overloaded",
     deed="while its requests were limited",
     example={"requestsPerSecond": 10.0},

@@ -35,16 +35,17 @@ class RedisErrorParameters(ConnectionFaultParameters):
 
     error: Annotated[
         RedisErrorName,
-        "readonly (the default): a replica refuses to write, as after a failover; loading: it has just started; oom: "
-        "its memory is full; clusterdown, tryagain: as nodes of a cluster; masterdown, noreplicas: a part of it is "
-        "lost; busy: a script runs. Only what the server would refuse is refused, unless `match` names commands.",
+        "readonly (the default): a replica refuses to write, as after a failover; loading: it has just started; "
+        "oom: its memory is full; clusterdown, tryagain: as nodes of a cluster; masterdown, noreplicas: a part of "
+        "it is lost; busy: a script runs. Only commands that the real server would refuse fail, unless `match` "
+        "names commands.",
     ] = "readonly"
     probability: Annotated[
         Probability, "Share of these commands that are refused, 0 to 1; default 1; 0 refuses none."
     ] = 1.0
     match: Annotated[
         CommandMatch | None,
-        "Only commands for which all fields match: {clientAddress, host, command, key}; absent: all.",
+        "Only commands for which all fields match: {clientAddress, host, command, key}; if omitted, all.",
     ] = None
 
 
@@ -52,7 +53,7 @@ FAULT = ProxyFaultType(
     type="redis_error",
     parameters=RedisErrorParameters,
     protocol="tcp",
-    summary="Redis refuses commands in its own words, as in a failover",
+    summary="Redis refuses commands with its native errors, as in a failover",
     shows="wrong",
     deed="while its commands were refused",
     example={"error": "readonly"},

@@ -22,8 +22,8 @@ class ResetPeerParameters(ConnectionFaultParameters):
     ] = "open"
     direction: Annotated[
         Direction,
-        "Which first byte is waited for: both (the default): the first of either; downstream (of the service) or "
-        "upstream (of the client). Without firstByte it makes no difference.",
+        "Which first byte is waited for: both (the default): the first of either; downstream (from the service) "
+        "or upstream (from the client). Without firstByte it makes no difference.",
     ] = "both"
 
 

@@ -20,8 +20,8 @@ class SlicerParameters(ConnectionFaultParameters):
     variation_bytes: Annotated[
         int,
         Meta(ge=0, le=64 * 1024),
-        "Sizes are drawn evenly from averageBytes - variationBytes to averageBytes + variationBytes; smaller than "
-        "averageBytes; default 0.",
+        "Sizes are drawn uniformly from averageBytes - variationBytes to averageBytes + variationBytes; smaller "
+        "than averageBytes; default 0.",
     ] = 0
     delay_ms: Annotated[Milliseconds, "Pause before each piece, in milliseconds, 0 to 600000; default 1."] = 1.0
     direction: Annotated[Direction, "Which data is cut: downstream (the default), upstream, or both."] = "downstream"

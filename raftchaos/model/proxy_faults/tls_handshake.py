@@ -18,13 +18,13 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
 
     problem: Annotated[
         Literal["expired", "wrongName", "unknownAuthority", "incompleteChain", "slow"],
-        "What is wrong with the certificate: it has expired, is for another host, is signed by an authority that "
-        "nobody knows, or comes without its intermediate one. slow: nothing, but the handshake begins late. All others "
-        "need a proxy with --certificate auto and clients that raftchaos exec has started, or pods with the "
-        "init container of raftchaos.",
+        "What is wrong with the certificate: it has expired, is for another host, is signed by an unknown "
+        "authority, or lacks its intermediate certificate. slow: the certificate is valid, but the handshake "
+        "begins late. All others need a proxy with --certificate auto and clients that raftchaos exec has "
+        "started, or pods with the init container of raftchaos.",
     ]
     delay_ms: Annotated[
-        Milliseconds | None, "For how long clients wait (slow), in milliseconds, 0 to 600000; absent: 5000."
+        Milliseconds | None, "For how long clients wait (slow), in milliseconds, 0 to 600000; if omitted, 5000."
     ] = None
 
     @property
@@ -35,7 +35,7 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
         if self.needs_stand_in and self.delay_ms is not None:
             return FieldConflict("delayMs with problem: slow")
         if self.match is not None and self.match.host:
-            return FieldConflict("match without host: clients name it later")
+            return FieldConflict("match without host: clients send the host name only during the handshake")
         return None
 
 

@@ -23,7 +23,7 @@ class WebsocketParameters(PickedRequestParameters):
     """Drops, delays or corrupts WebSocket messages (RFC 6455), also on connections that are already open."""
 
     probability: Annotated[
-        Probability, "Share of the messages that are touched, 0 to 1; default 1; 0 touches nothing."
+        Probability, "Share of the messages that are affected, 0 to 1; default 1; 0 affects none."
     ] = 1.0
     action: Annotated[
         Literal["close", "drop", "delay", "corrupt"],
@@ -43,7 +43,7 @@ class WebsocketParameters(PickedRequestParameters):
         Damage, "Share of a message's bytes that are changed (corrupt), 0 to 0.1, at least the first; default 0.01."
     ] = 0.01
     direction: Annotated[
-        Direction, "Which messages: downstream (of the service, the default), upstream (of the client), or both."
+        Direction, "Which messages: downstream (from the service, the default), upstream (from the client), or both."
     ] = "downstream"
 
 
@@ -53,6 +53,6 @@ FAULT = ProxyFaultType(
     protocol="http",
     summary="WebSocket messages are lost, late or damaged, or connections are closed with a code",
     shows="wrong",
-    deed="while its messages were touched",
+    deed="while its messages were disrupted",
     example={"action": "drop", "probability": 0.1},
 )

@@ -17,7 +17,7 @@ SEVERITIES: Final = ("low", "medium", "high")
 """The labels for the lower, middle and upper third of an anomaly's severity."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
-_DUE: Final = "of the last insight that came due; NaN before the first"
+_DUE: Final = "of the last insight whose forecast time has passed; NaN before the first"
 
 METRICS: Final = (
     Metric(
@@ -46,8 +46,7 @@ METRICS: Final = (
         "raftchaos_chaos_impact_severity",
         "gauge",
         "0 to 1",
-        "Severity of the worst anomaly that is open at this peer, expected or not; not a number while its analyst is "
-        "not there",
+        "Severity of the worst anomaly that is open at this peer, expected or not; NaN while its analyst is not there",
     ),
     Metric(
         "raftchaos_health_score",
@@ -66,8 +65,8 @@ METRICS: Final = (
         "raftchaos_forecast_error_ratio",
         "gauge",
         "ratio",
-        "Median of the last insights that came due: error by the reach of the 95 % interval to that side, above 1 they "
-        "missed; NaN before the first is due",
+        "Median forecast error of the last insights that came due, divided by the width of the 95 % interval on "
+        "that side; above 1, the interval missed the actual value; NaN before the first is due",
     ),
     Metric(
         "raftchaos_forecast_coverage_ratio",
@@ -132,8 +131,8 @@ METRICS: Final = (
         "raftchaos_recording_dropped_total",
         "counter",
         "events or messages",
-        "Data missing from this peer's recordings, by cause: `queue` main or the analyst did not keep up, `late` and "
-        "`ahead` the events had a wrong time",
+        "Data missing from this peer's recordings, by cause: `queue` if the main process or the analyst did not "
+        "keep up, `late` and `ahead` if the events had a wrong time",
         {"reason": ("queue", "late", "ahead")},
     ),
 )

@@ -28,7 +28,7 @@ METRICS: Final = (
         {"node": Names.NODES},
     ),
     Metric("raftchaos_leader_term", "gauge", "terms", "The current Raft term of this peer"),
-    Metric("raftchaos_is_leader", "gauge", "0 or 1", "Whether this peer leads"),
+    Metric("raftchaos_is_leader", "gauge", "0 or 1", "Whether this peer is the leader"),
     Metric(
         "raftchaos_leader_changes_total",
         "counter",

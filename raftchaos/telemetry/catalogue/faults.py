@@ -26,7 +26,7 @@ METRICS: Final = (
         "raftchaos_fault_effect_total",
         "counter",
         "requests, connections, packets, processes or bytes",
-        "Requests, connections, packets, processes or bytes that this peer's ended faults have touched",
+        "Requests, connections, packets, processes or bytes that this peer's finished faults have affected",
         {"fault": FAULT_VALUES},
     ),
     Metric(

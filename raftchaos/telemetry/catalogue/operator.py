@@ -22,7 +22,7 @@ METRICS: Final = (
         "raftchaos_operator_leader",
         "gauge",
         "0 or 1",
-        "Whether this operator is the one that acts",
+        "Whether this operator is the active one",
     ),
     Metric(
         "raftchaos_operator_active_orchestrations",
@@ -34,20 +34,20 @@ METRICS: Final = (
         "raftchaos_operator_reconciliations_total",
         "counter",
         "tries",
-        "How often something was due for an experiment, and was tried",
+        "Reconciliation attempts for experiments",
     ),
     Metric(
         "raftchaos_operator_reconciliation_errors_total",
         "counter",
         "tries",
-        "How often that failed, by the code of the error; it is tried again",
+        "Failed reconciliation attempts, by error code; they are retried",
         {"error_type": ERROR_TYPES},
     ),
     Metric(
         "raftchaos_operator_reconciliation_duration_seconds",
         "histogram",
         "seconds",
-        "How long a try took",
+        "Duration of a reconciliation attempt",
         buckets=DURATION_BUCKETS,
     ),
     Metric(

@@ -59,7 +59,7 @@ METRICS: Final = (
         "raftchaos_task_duration_seconds",
         "histogram",
         "seconds",
-        "Time from the submit of a task to its end",
+        "Time from the submission of a task to its end",
         {"mode": MODES},
         cluster_wide=True,
         buckets=DURATION_BUCKETS,

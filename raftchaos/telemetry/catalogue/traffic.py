@@ -31,8 +31,8 @@ METRICS: Final = (
         "raftchaos_latency_observed_seconds",
         "histogram",
         "seconds",
-        "Time from the head of a request to the last byte of its response to the client, within 1 %; in protocols that "
-        "nobody reads from what the client says to the first bytes of the answer",
+        "Time from the head of a request to the last byte of its response to the client, within 1 %; for "
+        "protocols that are not parsed, from the client's data to the first bytes of the response",
         buckets=LATENCY_BUCKETS,
     ),
     Metric(
@@ -46,7 +46,7 @@ METRICS: Final = (
         "raftchaos_rate_limit_violations_total",
         "counter",
         "requests",
-        "Requests that a fault has answered because their rate was above its limit",
+        "Requests that a fault has rejected because their rate was above its limit",
     ),
     Metric(
         "raftchaos_endpoint_affected_total",
@@ -60,7 +60,7 @@ METRICS: Final = (
         "raftchaos_protocol_events_total",
         "counter",
         "requests, exchanges or connections",
-        "Requests of HTTP, exchanges in protocols that nobody reads (tcp), and connections of TLS, WebSockets and "
+        "HTTP requests, exchanges in protocols that are not parsed (tcp), and connections of TLS, WebSockets and "
         "HTTP/2, by protocol",
         {"protocol": (*PROTOCOLS, OTHER)},
     ),
@@ -82,7 +82,7 @@ METRICS: Final = (
         "raftchaos_operation_seconds",
         "histogram",
         "seconds",
-        "Time from a command or query until its client has the answer, within 1 %",
+        "Time from a command or query until its client has the response, within 1 %",
         _OPERATION,
         buckets=LATENCY_BUCKETS,
     ),
