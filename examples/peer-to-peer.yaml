@@ -1,4 +1,4 @@
-# Each step is offered to all targets; the first that ask for it take it.
+# Each step is offered to all targets; the first to claim it run it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:

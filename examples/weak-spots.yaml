@@ -1,4 +1,4 @@
-# Nobody says where to look: each request that takes part draws its own faults. docs/how-to/weak-spots.md explains it.
+# An automatic search: each participating request gets its own set of faults. docs/how-to/weak-spots.md explains it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:

@@ -64,8 +64,8 @@ class _Kind(NamedTuple):
 
 
 _KINDS: Final = (
-    _Kind("slow", "Is the service fast enough while {} answers 200 ms late?", "latency", 30, {"latencyMs": 200}),
-    _Kind("hangs", "Does the service work while {} accepts requests and does not answer?", "blackhole", 30, {}),
+    _Kind("slow", "Is the service fast enough while {} responds 200 ms late?", "latency", 30, {"latencyMs": 200}),
+    _Kind("hangs", "Does the service work while {} accepts requests but never responds?", "blackhole", 30, {}),
     # Unlike connection_refused, reset_peer also closes open connections, so a connection pool notices it.
     _Kind("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
     _Kind(

@@ -83,7 +83,7 @@ def check_disk(data_dir: Path) -> Check:
     existing_path = next(
         existing_path for existing_path in (data_dir, *data_dir.parents) if os.path.exists(existing_path)
     )
-    fix = "choose another folder with --data-dir, or make room"
+    fix = "choose another folder with --data-dir, or free up disk space"
     try:
         if existing_path == data_dir:
             check_writers(existing_path)
@@ -94,7 +94,7 @@ def check_disk(data_dir: Path) -> Check:
         problems = [error.message]
         fix = str(error.hint)
     except OSError as error:
-        problems = [f"cannot look at {existing_path}: {error.strerror}"]
+        problems = [f"cannot check {existing_path}: {error.strerror}"]
     if problems:
         return Check("data directory", "failed", "; ".join(problems), ("peers",), fix)
     return Check("data directory", "ok", str(data_dir))

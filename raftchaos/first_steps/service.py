@@ -64,7 +64,7 @@ def read_service(text: str) -> Service:
         UsageError: The text is neither.
     """
     text = text.strip()
-    refuse_unix(text, "a probe asks over TCP: name the web server in front of it, or let it listen at a port, too")
+    refuse_unix(text, "probes connect over TCP: name the web server in front of it, or let it also listen on a port")
     url = text
     http_assumed = False
     if "://" not in text:

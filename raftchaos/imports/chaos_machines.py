@@ -68,7 +68,7 @@ def rate(limit: Part) -> float:
     if str(limit.peek("rate")).lower().endswith("bit"):
         return max(1.0, bandwidth(limit.text("rate")))
     bytes_per_second = limit.size("rate") or 0
-    limit.decide(f"`bps` are bytes a second there: {bytes_per_second:,} bytes a second", "rate")
+    limit.decide(f"`bps` means bytes per second in Chaos Mesh: {bytes_per_second:,} bytes per second", "rate")
     return whole(max(1.0, bytes_per_second / 1000))
 
 
@@ -84,7 +84,7 @@ def independent(settings: Part) -> None:
     """Report a `correlation` between packets. Call this before `latency` and `jitter` are consumed."""
     if "latency" in settings and not seconds(settings.peek("jitter")):
         settings.approximate("without jitter a correlation changes nothing", "correlation")
-    settings.only("correlation", 0, otherwise="packets are touched independently of each other, without `correlation`")
+    settings.only("correlation", 0, otherwise="packets are affected independently of each other, without `correlation`")
 
 
 def busy(cpu: Part) -> list[Fault]:

@@ -87,7 +87,7 @@ def network(spec: Part, namespace: str) -> list[Fault]:
     spec.only("scope", "pod", otherwise="only the traffic of the pods; that of whole nodes is done to `targetNodes`")
     faults = _network(spec)
     if affects_incoming and any(type_ == "network_delay" for type_, _ in faults):
-        spec.leave_out("network_delay touches packets that leave a pod, not those that arrive")
+        spec.leave_out("network_delay affects packets that leave a pod, not those that arrive")
     return [(type_, {**endpoint, **parameters}) for endpoint in endpoints for type_, parameters in faults]
 
 
@@ -197,12 +197,12 @@ def _http(spec: Part, _: str) -> list[Fault]:
     if spec.flag("abort"):
         faults.append(("http_abort", common))
         if direction == "upstream":
-            spec.decide("the service gets the request, and the connection breaks in its answer", "abort")
+            spec.decide("the service gets the request, and the connection breaks during its response", "abort")
     if delay := spec.seconds("delay"):
         faults.append(("latency", {**common, "latencyMs": whole(1000 * delay), "direction": direction}))
     for rewrite in (spec.part("replace"), spec.part("patch")):
         faults += _rewritten(rewrite, common, direction)
-    spec.lose("requests are chosen by their own headers or by the status of the answer", "response_headers")
+    spec.lose("requests are chosen by their own headers or by the status of the response", "response_headers")
     spec.lose("only a proxy that ends TLS can do this: `raftchaos proxy add`", "tls")
     return faults
 
@@ -232,7 +232,7 @@ def _rewritten(rewrite: Part, common: dict[str, Any], direction: str) -> list[Fa
         try:
             body = base64.b64decode(body, validate=True).decode()
         except ValueError:  # This covers both invalid base64 and invalid UTF-8.
-            rewrite.leave_out("the body is no text in base64; it was taken as it stands")
+            rewrite.leave_out("the body is not base64-encoded text; it was copied unchanged")
     if body is not None:
         changes["body"] = body
     return [("http_modify", {**common, **changes, "direction": direction})] if changes else []
@@ -294,7 +294,9 @@ def status_check_alone(source: Part) -> list[dict[str, Any]]:
     """Report the probe that a standalone StatusCheck would become. It has no faults, so it yields no document."""
     name, _ = named(source, "status-check")
     if probe := status_check(source.part("spec"), name):
-        source.leave_out(f"a check is no experiment; a probe for `steadyState` of one: {json.dumps(probe)}")
+        source.leave_out(
+            f"a check is not an experiment; add this probe to the `steadyState` of one: {json.dumps(probe)}"
+        )
     return []
 
 
@@ -302,7 +304,7 @@ def status_check(spec: Part, name: str) -> dict[str, Any] | None:
     """Translate a StatusCheck into a probe. Return None if it is not an HTTP check."""
     http = spec.part("http")
     if "url" not in http:
-        spec.lose("only checks by HTTP can be asked here")
+        spec.lose("only HTTP checks can be imported")
         return None
     criteria = http.part("criteria")
     parameters: dict[str, Any] = {"url": http.text("url"), "method": http.text("method", default="GET").upper()}
@@ -322,8 +324,8 @@ def status_check(spec: Part, name: str) -> dict[str, Any] | None:
         "timeoutSeconds": spec.seconds("timeoutSeconds"),
         "successThreshold": spec.number("successThreshold"),
     }
-    spec.only("type", "HTTP", otherwise="only checks by HTTP can be asked here")
-    spec.approximate("a probe is asked as long as its phases last", "duration")
+    spec.only("type", "HTTP", otherwise="only HTTP checks can be imported")
+    spec.approximate("a probe runs as long as its phases last", "duration")
     spec.ignore(NeverMatters.HISTORY)
     runs_once = spec.choice("mode", ("Synchronous", "Continuous")) == "Synchronous"
     return {

@@ -145,7 +145,7 @@ class _Workflow:
         for earlier_probe in self._experiment.steady_state:
             if earlier_probe["parameters"] == probe["parameters"] and earlier_probe["expect"] != probe["expect"]:
                 template.leave_out(
-                    f"{name!r} expects another answer than {earlier_probe['name']!r}: it needs a file of its own"
+                    f"{name!r} expects a different response than {earlier_probe['name']!r}: it needs a file of its own"
                 )
                 return 0
         self._checks.append((template, probe, start))
@@ -162,4 +162,4 @@ class _Workflow:
                 probe["during"] = ["after"]
             elif start > first_start:
                 probe["during"] = ["chaos"]
-                template.leave_out(f"{probe['name']!r} is asked during all faults, and not only at its time")
+                template.leave_out(f"{probe['name']!r} runs during all faults, not only at its place in the workflow")

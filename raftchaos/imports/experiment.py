@@ -94,7 +94,7 @@ class Experiment:
             return
         cron_expression, is_exact = cron(expression)
         if not is_exact:
-            source.leave_out(f"no cron line says {expression!r}; here it runs at {cron_expression!r}")
+            source.leave_out(f"no cron line can express {expression!r}; here it runs at {cron_expression!r}")
         deadline = source.number("startingDeadlineSeconds")
         history = source.number("historyLimit")
         schedule: dict[str, Any] = {
@@ -227,7 +227,7 @@ def _in_time(probes: list[dict[str, Any]], duration_seconds: float, source: Part
         if "chaos" in probe.get("during", ["chaos"]):
             max_threshold = min(max_threshold, 1 + int(duration_seconds / probe.get("intervalSeconds", 1)))
         if probe.get("intervalSeconds", 1) > _RECOVERS:
-            source.decide(f"{probe['name']!r} is asked every {_RECOVERS} s, and so more often than there")
+            source.decide(f"{probe['name']!r} runs every {_RECOVERS} s, which is more often than in the original")
             probe["intervalSeconds"] = _RECOVERS
         if probe.get("failureThreshold", 3) > max_threshold:
             probe["failureThreshold"] = max_threshold

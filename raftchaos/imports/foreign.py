@@ -268,7 +268,7 @@ class Part:
     def finish(self) -> None:
         """Report every unconsumed field of this node and its descendants as lost."""
         for name in self.names:
-            self.lose("there is no such thing here", name)
+            self.lose("raftchaos has no equivalent", name)
         for child in self._inner:
             child.finish()
         self._inner.clear()

@@ -38,7 +38,7 @@ def _latency(section: Part) -> list[Fault]:
     bounds = [bound for text in section.texts("random_delay_range_ms") if (bound := number(text)) is not None]
     low, high = bounds if len(bounds) == 2 else [section.number("fixed_delay_ms") or 0] * 2
     jitter = (high - low) / 2 or low * (section.number("jitter_percent") or 0) / 100
-    section.approximate("the range says the delay", "jitter_percent", "fixed_delay_ms")
+    section.approximate("the range determines the delay", "jitter_percent", "fixed_delay_ms")
     parameters = {"latencyMs": whole((low + high) / 2), "jitterMs": whole(jitter)}
     return [("latency", {**parameters, **_share(section, "probability", 1)})]
 

@@ -141,7 +141,7 @@ def _step(experiment: Experiment, step: Part, start: float, placements: _Places)
         step.leave_out("no pods are named: set their labels in `targetPods`")
         placement = selected(step, "", "")
     elif faults and faults[0][0] in _OF_HOSTS and not placement and "hosts" not in faults[0][1]:
-        step.leave_out("it says neither pods nor hosts: set `hosts`, or every connection of the nodes is meant")
+        step.leave_out("it names neither pods nor hosts: set `hosts`, or every connection of the nodes is affected")
         faults = [(type_, {**fault_parameters, "hosts": _NOWHERE}) for type_, fault_parameters in faults]
     experiment.add(name, faults, start, duration, {**placement, **failure_policy})
     return start + duration

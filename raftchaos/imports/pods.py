@@ -151,7 +151,7 @@ def how_many(spec: Part, default_mode: str) -> dict[str, int]:
         return {"percent": 100} if mode == "all" else {}
     count = int(spec.number("value") or 1)
     if mode == "random-max-percent":
-        spec.decide(f"always {count} % of them, not a part of that which is drawn", "mode")
+        spec.decide(f"always {count} % of them, not a random share up to that", "mode")
     return {"count": count} if mode == "fixed" else share_of(spec, count, "value")
 
 

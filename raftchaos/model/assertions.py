@@ -29,24 +29,24 @@ class Assertion(Part):
     proxy: Annotated[ProxyName | None, "Name of the proxy that it is about, on all nodes together."] = None
     holds_for_share: Annotated[
         Annotated[float, Meta(gt=0, le=1)] | None,
-        "Of a probe: at least this share of its answers is as expected (for traffic: of the requests), above 0, at "
-        "most 1, such as 0.99. A missing answer is not as expected.",
+        "For a probe: at least this share of its results is as expected (for traffic: of the requests), above 0, "
+        "at most 1, such as 0.99. A missing result counts as unexpected.",
     ] = None
     detects_within_seconds: Annotated[
         Duration | None,
-        "Of a probe: its first answer that is not as expected comes within this many seconds of the first fault. "
-        "With an `alert`: your monitoring notices.",
+        "For a probe: its first unexpected result comes within this many seconds of the first fault. With an "
+        "`alert`: your monitoring notices.",
     ] = None
     recovers_within_seconds: Annotated[
-        Duration | None, "Of a probe: it holds again within this many seconds after the last fault was reverted."
+        Duration | None, "For a probe: it holds again within this many seconds after the last fault was reverted."
     ] = None
     retry_amplification_below: Annotated[
         Annotated[float, Meta(ge=1, le=1000)] | None,
-        "Of a proxy: while faults are active, the request rate grows by less than this factor, 1 to 1000.",
+        "For a proxy: while faults are active, the request rate grows by less than this factor, 1 to 1000.",
     ] = None
     breaker_opens_within_seconds: Annotated[
         Duration | None,
-        "Of a proxy: requests to it stop within this many seconds of the first fault, while it is active.",
+        "For a proxy: requests to it stop within this many seconds of the first fault, while it is active.",
     ] = None
     unexpected_anomalies_at_most: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,
@@ -62,7 +62,7 @@ class Assertion(Part):
         given_subjects = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
         required_subjects = [subject] if subject else []
         if given_subjects != required_subjects:
-            requirement = f"the name of a {subject} beside it" if subject else "neither probe nor proxy beside it"
+            requirement = f"the name of a {subject} next to it" if subject else "neither probe nor proxy next to it"
             return FieldConflict(f"{claims[0]} with {requirement}")
         return super().validate()
 

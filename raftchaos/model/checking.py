@@ -135,7 +135,7 @@ def check_together(documents: Sequence[Document], problems: Problems) -> list[Re
         if not ready:
             path = (*pending[0].prefix, "spec", "steps")
             problems.add(
-                pending[0].origin, path, "orchestrations that are steps of each other", FieldConflict("an end to that")
+                pending[0].origin, path, "orchestrations that are steps of each other", FieldConflict("no cycle")
             )
             return []
         for document in ready:
@@ -457,7 +457,7 @@ def _check_either(context: Use, spec: Mapping[str, Any]) -> None:
         if "steps" in spec:
             context.tell(
                 (*context.path, "steps"),
-                "steps beside explore",
+                "both steps and explore",
                 FieldConflict("one of them: a search chooses its own faults"),
             )
         return
@@ -465,7 +465,7 @@ def _check_either(context: Use, spec: Mapping[str, Any]) -> None:
         context.tell(
             (*context.path, "steps"),
             "nothing",
-            MissingField("this field (What is done, one after another), or explore"),
+            MissingField("this field (The steps, which run one after another), or explore"),
         )
     safety = spec.get("safety")
     for key in ("customersPercent", "failedRequestsAtMost"):

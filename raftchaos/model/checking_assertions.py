@@ -43,7 +43,7 @@ def check_assertion(
         return
     if assertion.claim is Claim.DETECTS and probe.type in _JUDGED:
         actual = f"a probe of the type {probe.type}"
-        expected = "one that is asked, such as alert or http"
+        expected = "an active probe, such as alert or http"
     elif assertion.claim is Claim.DETECTS and Phase.CHAOS in probe.during:
         actual = "a probe that aborts the task when it detects a fault"
         expected = "`during: [before, after]` or `during: [before]` in this probe"

@@ -146,8 +146,8 @@ def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
     nodes = spec.target_nodes
     safety = spec.safety
     rules: tuple[tuple[object, Path, str, str], ...] = (
-        (spec.target_pods, ("targetPods",), "pods", "nodes, whose proxies stand before the pods"),
-        (spec.target_services, ("targetServices",), "services", "nodes, whose proxies stand before the services"),
+        (spec.target_pods, ("targetPods",), "pods", "nodes, whose proxies are in front of the pods"),
+        (spec.target_services, ("targetServices",), "services", "nodes, whose proxies are in front of the services"),
         (spec.rollout, ("rollout",), "a rollout", "one or the other; safety.customersPercent limits a search"),
         (spec.max_iterations > 1, ("maxIterations",), f"{spec.max_iterations}", "1; `schedule` repeats a search"),
         (

@@ -56,7 +56,7 @@ def inner_steps(context: Use, step: Mapping[str, Any], nested: Inners) -> list[S
             context.origin,
             context.path,
             ", ".join(extra_keys),
-            FieldConflict("nothing beside orchestration but name, when and else"),
+            FieldConflict("only name, when and else together with orchestration"),
         )
         return None
     if name not in nested:
@@ -66,9 +66,12 @@ def inner_steps(context: Use, step: Mapping[str, Any], nested: Inners) -> list[S
         return None
     experiment = nested[name]
     if experiment.more:
-        actual = f"{name}, which says {experiment.more}"
+        actual = f"{name}, which sets {experiment.more}"
         context.problems.add(
-            context.origin, path, actual, FieldConflict("one that says only steps: all else is said here")
+            context.origin,
+            path,
+            actual,
+            FieldConflict("one that has only steps: everything else is set in this document"),
         )
         return None
     return [Strength(step.faults, None) for step in experiment.steps] or None

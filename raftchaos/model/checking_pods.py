@@ -37,7 +37,7 @@ def check_pods(context: Use, spec: OrchestrationSpec, rules: Sequence[tuple[PodR
     if not any(rules):
         return
     if spec.target_nodes != TargetNodes():
-        report_conflict(("targetNodes",), "nodes beside pods", "one of them: the nodes follow from the pods")
+        report_conflict(("targetNodes",), "both nodes and pods", "one of them: the nodes follow from the pods")
     if spec.coordination_mode not in _MODES:
         report_conflict(
             ("coordinationMode",),

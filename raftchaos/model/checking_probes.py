@@ -106,7 +106,7 @@ def check_thresholds(context: Use, probe: ResolvedProbe, steps: Sequence[Resolve
     max_latency_ms = probe.expect.get("belowMs")
     timeout = probe.timeout_seconds
     if max_latency_ms is not None and max_latency_ms > 1000 * timeout:
-        actual = f"{max_latency_ms:g}, and an answer that is waited for {1000 * timeout:g} ms"
+        actual = f"{max_latency_ms:g}, and a timeout of {1000 * timeout:g} ms"
         context.problems.add(
             context.origin,
             (*context.path, "expect", "belowMs"),
@@ -143,5 +143,5 @@ def check_thresholds(context: Use, probe: ResolvedProbe, steps: Sequence[Resolve
             context.origin,
             (*context.path, "successThreshold"),
             actual,
-            FieldConflict("fewer answers, or a shorter interval"),
+            FieldConflict("a lower successThreshold, or a shorter interval"),
         )

@@ -27,7 +27,7 @@ or SIGINT is waited for until it has ended.
 """
 
 RHYTHMS: Final[tuple[tuple[str, str, Any], ...]] = (
-    ("pulse", "Turns any continuous fault on and off repeatedly, within one run and one undo record.", Pulse),
+    ("pulse", "Activates and deactivates any continuous fault repeatedly, within one run and one undo record.", Pulse),
     ("every", "Repeats any one-shot fault while its step lasts.", Every),
 )
 

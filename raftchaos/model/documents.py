@@ -41,7 +41,9 @@ class Metadata(Part):
     """The name, namespace, labels and annotations of a document."""
 
     name: Annotated[Name, "Name of the document: lower-case letters, digits and inner hyphens."]
-    namespace: Annotated[Name | None, "Namespace of the pods that it names without one; absent: `default`."] = None
+    namespace: Annotated[
+        Name | None, "Namespace for pods that the document names without one; if omitted, `default`."
+    ] = None
     labels: Annotated[dict[str, str], "Labels: for Kubernetes, and for people; they change nothing here."] = {}
     annotations: Annotated[
         dict[str, str], "Annotations: for Kubernetes, and for people; they change nothing here."
@@ -54,8 +56,8 @@ class OrchestrationSpec(Part):
     description: Annotated[Description, "The question that the experiment answers, for people."] = ""
     environment: Annotated[
         Name | None,
-        "Which environment it is meant for, such as prod. Nodes whose peers were started with `--environment` take "
-        "only experiments that say the same.",
+        "Which environment it is meant for, such as prod. Nodes whose peers were started with `--environment` "
+        "accept only experiments with the same value.",
     ] = None
     coordination_mode: Annotated[
         Literal["parallel", "sequential", "leaderAssigned", "peerToPeer"],
@@ -68,8 +70,8 @@ class OrchestrationSpec(Part):
     steady_state: Annotated[
         list[Probe],
         Meta(max_length=limits.PROBES),
-        "What must be true of the service: before the first fault, or none is injected; while the steps run, or "
-        "the task is aborted; and after them.",
+        "Conditions that the service must meet before the first fault (otherwise none is injected), while the "
+        "steps run (otherwise the task is aborted), and after them.",
     ] = []
     recover_within_seconds: Annotated[
         Duration,
@@ -81,9 +83,12 @@ class OrchestrationSpec(Part):
         Meta(max_length=limits.LOADS),
         "Requests that a service gets from the acceptance of the task until its end.",
     ] = []
-    steps: Annotated[list[Step], Meta(min_length=1, max_length=limits.STEPS), "What is done, one after another."] = []
+    steps: Annotated[
+        list[Step], Meta(min_length=1, max_length=limits.STEPS), "The steps, which run one after another."
+    ] = []
     explore: Annotated[
-        Explore | None, "Instead of steps: a search for the least that breaks the service, {entry, proxies, …}."
+        Explore | None,
+        "Instead of steps: a search for the smallest sets of faults that break the service, {entry, proxies, …}.",
     ] = None
     hooks: Annotated[
         list[Hook], Meta(max_length=limits.HOOKS), "What is done before the first fault and at the end."
@@ -93,7 +98,7 @@ class OrchestrationSpec(Part):
         Meta(max_length=limits.PROBES),
         "What else must be true for the task to pass, decided at its end on all that was recorded.",
     ] = []
-    safety: Annotated[Safety, "How far it may go."] = Safety()
+    safety: Annotated[Safety, "Safety limits."] = Safety()
     schedule: Annotated[
         ScheduleField, "When the cluster runs it by itself: a cron line, or {cron, at, meanSecondsBetween, …}."
     ] = None
@@ -115,7 +120,7 @@ class OrchestrationSpec(Part):
     ] = None
     retarget: Annotated[
         Literal["never", "replacements"],
-        "What happens if a process or a pod ends while a fault is done to it: never (the default): the "
+        "What happens if a process or a pod ends while a fault affects it: never (the default): the "
         "fault ends with it; replacements: what takes its place gets the fault for the rest of the time, at most "
         f"{limits.REPLACEMENTS} times on each node. Not in the mode peerToPeer, where any node may take the rest.",
     ] = "never"
@@ -128,14 +133,14 @@ class OrchestrationSpec(Part):
         "Whether the steps run side by side instead of one after another; default false. Those that do the same to "
         "one target still wait for each other.",
     ] = False
-    enable_reporting: Annotated[bool, "Whether nodes keep what they have seen for its report; default true."] = True
+    enable_reporting: Annotated[bool, "Whether nodes keep their measurements for the report; default true."] = True
     target_pods: Annotated[
         TargetPods | None, "Instead of nodes: which pods of Kubernetes. A step may name its own."
     ] = None
     target_services: Annotated[
         list[TargetService],
         Meta(max_length=limits.TARGET_SERVICES),
-        "Instead of nodes: services of Kubernetes, whose pods are meant. A step may name its own.",
+        "Instead of nodes: Kubernetes services whose pods are the targets. A step may name its own.",
     ] = []
 
     def validate(self) -> Violation | None:
@@ -146,9 +151,9 @@ class ChaosOrchestration(Part):
     """An experiment: steps that inject faults, and the nodes or pods that they target."""
 
     api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
-    kind: Annotated[Literal["ChaosOrchestration"], "What the document is."]
-    metadata: Annotated[Metadata, "Who the document is."]
-    spec: Annotated[OrchestrationSpec, "What is done, where, and how far it may go."]
+    kind: Annotated[Literal["ChaosOrchestration"], "Kind of the document."]
+    metadata: Annotated[Metadata, "Name and labels of the document."]
+    spec: Annotated[OrchestrationSpec, "The faults, their targets, and the safety limits."]
 
 
 class ScenarioSpec(Part):
@@ -166,9 +171,9 @@ class ChaosScenario(Part):
     """A named group of faults with default parameters, which the steps of experiments can refer to."""
 
     api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
-    kind: Annotated[Literal["ChaosScenario"], "What the document is."]
-    metadata: Annotated[Metadata, "Who the document is."]
-    spec: Annotated[ScenarioSpec, "Faults that are done together."]
+    kind: Annotated[Literal["ChaosScenario"], "Kind of the document."]
+    metadata: Annotated[Metadata, "Name and labels of the document."]
+    spec: Annotated[ScenarioSpec, "Faults that are injected together."]
 
 
 DOCUMENT_KINDS: Final[dict[str, type[ChaosOrchestration] | type[ChaosScenario]]] = {

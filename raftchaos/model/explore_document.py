@@ -29,7 +29,7 @@ def _no_identity(header: str) -> Violation | None:
     """Check that a trial token can be appended to this header."""
     if header.lower() == "traceparent":
         return InvalidValue(
-            "tracestate, which W3C Trace Context passes on with it: traceparent has no room for one more member"
+            "tracestate, which W3C Trace Context passes on with it: traceparent cannot hold another member"
         )
     if header.lower() in _OF_HTTP:
         return InvalidValue("a header that may get one more member, such as baggage")
@@ -40,7 +40,7 @@ class DrawnFault(ScenarioFault):
     """A kind of fault that an exploration tries at its proxies."""
 
     name: Annotated[Name, "What findings call it, such as `down`; unique in the search."]
-    proxies: Annotated[_Proxies, "Only at these of the search's proxies; absent: at all."] = []
+    proxies: Annotated[_Proxies, "The proxies of the search at which it is tried; if omitted, all of them."] = []
 
 
 DEFAULT_FAULTS: Final = (
@@ -53,7 +53,8 @@ class Explore(Part):
     """A search for the smallest sets of faults that break a service. Each participating request gets its own faults."""
 
     entry: Annotated[
-        ProxyName, "The proxy in front of the service. It decides who takes part, and sees whether they were served."
+        ProxyName,
+        "The proxy in front of the service. It selects the requests that take part, and sees whether they were served.",
     ]
     proxies: Annotated[
         _Proxies, Meta(min_length=1), "The proxies in front of what the service depends on; these get the faults."
@@ -61,8 +62,8 @@ class Explore(Part):
     faults: Annotated[
         list[DrawnFault],
         Meta(min_length=1, max_length=_KINDS),
-        "What is tried at each proxy, each {name, type, parameters}; absent: `down` (http_error with status 503) and "
-        "`slow` (latency of 3000 ms).",
+        "What is tried at each proxy, each {name, type, parameters}; if omitted, `down` (http_error with status "
+        "503) and `slow` (latency of 3000 ms).",
     ] = []
     at_once: Annotated[
         int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE), "How many faults a weak spot may need, 1 to 3; default 2."
@@ -75,18 +76,19 @@ class Explore(Part):
     ] = "baggage"
     duration_seconds: Annotated[
         Annotated[float, Meta(ge=1, le=3600)] | None,
-        "With `identity: none`: how long each set is active, unless the steady state breaks earlier; in seconds, 1 to "
-        "3600; absent: 20. A quarter of that passes before each.",
+        "With `identity: none`: how long each set is active, unless the steady state breaks earlier; in seconds, "
+        "1 to 3600; if omitted, 20. A quarter of that passes before each.",
     ] = None
     everybody: Annotated[
         _Proxies,
-        "Those of `proxies` whose requests carry no such header, as of Redis or SQL. All requests get their faults, in "
-        "turns, and reset_peer stands for http_error there.",
+        "Those of `proxies` whose requests carry no such header, such as Redis or SQL. Their faults affect all "
+        "requests, one set at a time, and reset_peer replaces http_error there.",
     ] = []
     known: Annotated[
         list[_WeakSpot],
         Meta(max_length=_KNOWN),
-        "Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried, and no failure.",
+        "Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried, and do not "
+        "fail the task.",
     ] = []
     error_texts: Annotated[
         list[Annotated[str, Meta(min_length=1, max_length=limits.MATCH_TEXT)]],
@@ -95,6 +97,6 @@ class Explore(Part):
     ] = []
     look_only: Annotated[
         bool,
-        "Whether it only looks, without any fault, which proxies the header reaches and which of them one request uses "
-        "together; default false. Probes, assertions and hooks are left out then.",
+        "Whether it only checks, without injecting faults, which proxies the header reaches and which of them one "
+        "request uses together; default false. Probes, assertions and hooks are left out then.",
     ] = False

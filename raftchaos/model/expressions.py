@@ -60,7 +60,7 @@ class _Sandbox(ImmutableSandboxedEnvironment):
         for operand in (left, right):
             if not isinstance(operand, int | float):
                 raise WrongExpression(
-                    f"{shown(operand)} beside {operator}", InvalidExpression("a number (~ joins texts)")
+                    f"{shown(operand)} as an operand of {operator}", InvalidExpression("a number (~ joins texts)")
                 )
         return left + right if operator == "+" else left % right
 

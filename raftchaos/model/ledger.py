@@ -53,7 +53,7 @@ LoadUrl = Annotated[
     Meta(max_length=limits.PROBE_TEXT),
     Rule(
         protocol_of,
-        "a URL, as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
+        "a URL, such as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
         "redis+sentinel://HOST:PORT/NAME, kafka://HOST:PORT/TOPIC or "
         "postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
     ),
@@ -69,18 +69,18 @@ class Ledger(Part):
 
     read: Annotated[
         LoadUrl | None,
-        "Where the records are read; absent: where they are written. Required for HTTP: with `{record}` it is asked "
-        "for each, and 404 or 410 means that it is missing; without, one answer has all. An answer must contain the "
-        "names of its records.",
+        "Where the records are read; if omitted, where they are written. Required for HTTP: with `{record}`, the "
+        "URL is requested for each record, and 404 or 410 means that it is missing; without it, one response "
+        "lists all records. A response must contain the names of its records.",
     ] = None
     ordered: Annotated[
         bool,
-        "For HTTP: the one answer has the records in the order of their writes, so that can be checked; default "
-        "false. Of other stores the order is always checked.",
+        "For HTTP: the single response lists the records in the order of their writes, so the order can be "
+        "checked; default false. For other stores the order is always checked.",
     ] = False
     allow: Annotated[
         Annotated[list[Defect], ONCE, ONE_OR_MORE] | None,
-        "What does not fail the experiment, and is only counted: lost, doubled, outOfOrder; absent: none.",
+        "What does not fail the experiment, and is only counted: lost, doubled, outOfOrder; if omitted, none.",
     ] = None
     retries: Annotated[
         int,
@@ -107,5 +107,7 @@ class Ledger(Part):
         if protocol == "http" and self.read is None:
             return MissingField("ledger.read: the URL at which the service shows the records")
         if self.ordered and RECORD in (self.read or ""):
-            return FieldConflict(f"ledger.ordered only if ledger.read has no {RECORD}: single answers have no order")
+            return FieldConflict(
+                f"ledger.ordered only if ledger.read has no {RECORD}: separate responses have no order"
+            )
         return None

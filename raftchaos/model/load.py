@@ -21,14 +21,14 @@ class LoadParameters(Part):
 
     url: Annotated[
         LoadUrl | None,
-        "Where they go, as http://shop.example:8080/checkout; redirects are not followed, and an answer of 400 or "
-        "above is a failure. With a ledger also Redis, PostgreSQL or Kafka.",
+        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed, and a status "
+        "of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.",
     ] = None
     address: Annotated[Address | None, "HOST:PORT in place of a URL: connections are made and closed."] = None
     requests_per_second: Annotated[
         float,
         Meta(gt=0, le=limits.LOAD_RATE),
-        "How many requests a second, of all nodes together that send them, above 0, at most 1000.",
+        "Requests per second, in total over all sending nodes, above 0, at most 1000.",
     ]
     method: Annotated[Token, "Method of the requests; default GET."] = "GET"
     headers: Annotated[
@@ -42,8 +42,8 @@ class LoadParameters(Part):
     timeout_seconds: Annotated[
         float,
         Meta(gt=0, le=_LOAD_TIMEOUT),
-        "A request without its whole answer by then has failed, in seconds after it was due, above 0, at most 60; "
-        "default 5.",
+        "Seconds after its scheduled time at which a request without a complete response fails, above 0, at most "
+        "60; default 5.",
     ] = 5.0
     ledger: Annotated[
         Ledger | None,
@@ -56,13 +56,13 @@ class LoadParameters(Part):
             return FieldConflict("either url or address")
         has_http_fields = self.method != "GET" or self.headers or self.body is not None
         if self.url is None and has_http_fields:
-            return FieldConflict("url beside method, headers or body: nothing is sent to an address")
+            return FieldConflict("url together with method, headers or body: nothing is sent to an address")
         if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
-            return FieldConflict("`ledger: {}` beside the url of a store, and no method, headers or body")
+            return FieldConflict("`ledger: {}` together with the url of a store, and no method, headers or body")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
         if self.ledger is None:
             return None
         if self.url is None:
-            return FieldConflict("url beside ledger: nothing is written to an address")
+            return FieldConflict("url together with ledger: nothing is written to an address")
         return self.ledger.validate_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))

@@ -206,7 +206,7 @@ def _decoded(text: str | bytes, source: str, problems: Problems) -> str | None:
         return text.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         line = text.count(b"\n", 0, error.start) + 1
-        actual = f"the byte 0x{text[error.start]:02x}, which is no UTF-8"
+        actual = f"the byte 0x{text[error.start]:02x}, which is not UTF-8"
         problems.add(Origin(source, {(): line}), (), actual, InvalidSyntax("text in YAML, encoded as UTF-8"))
         return None
 

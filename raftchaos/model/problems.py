@@ -25,7 +25,7 @@ Path = tuple[str | int, ...]
 WHOLE: Final = "(document)"
 """The text that stands for the empty path in messages."""
 
-A_VALUE: Final = MissingField("a value; without this line the default counts")
+A_VALUE: Final = MissingField("a value; remove this line to use the default")
 """The violation of a key without a value. If that were allowed, an empty `names:` would select every node."""
 
 _SHOWN = 60  # Messages truncate longer values.

@@ -129,7 +129,7 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.DOCUMENT_DEPTH):
-            raise ValueError("parameters that are no plain data, or are nested too deeply")
+            raise ValueError("parameters that are not plain data, or are nested too deeply")
 
     @cached_property
     def common(self) -> CommonParameters:
@@ -269,7 +269,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if not (is_plain(self.parameters, limits.DOCUMENT_DEPTH) and is_plain(self.expect, limits.DOCUMENT_DEPTH)):
-            raise ValueError("parameters that are no plain data, or are nested too deeply")
+            raise ValueError("parameters that are not plain data, or are nested too deeply")
 
 
 class HookAt(StrEnum):
@@ -373,7 +373,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.DOCUMENT_DEPTH):
-            raise ValueError("variables that are no plain data, or are nested too deeply")
+            raise ValueError("variables that are not plain data, or are nested too deeply")
 
     @cached_property
     def for_nodes(self) -> tuple[ResolvedStep, ...]:

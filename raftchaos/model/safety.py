@@ -23,7 +23,7 @@ fill the disk of the machine or the peer.
 CUSTOMERS_PERCENT: Final = 5.0
 FAILED_REQUESTS: Final = 2_000
 
-DISARM: Final = f"say `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SELF_HARM}`) if it is meant so"
+DISARM: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SELF_HARM}`) if this is intended"
 
 
 class Safety(Part):
@@ -47,12 +47,12 @@ class Safety(Part):
     ] = None
     customers_percent: Annotated[
         SomePercent | None,
-        "Of a search (`explore`): the percentage of the requests at its entry that may take part, above 0, at most "
-        "100; absent: 5, with a `load` 100.",
+        "For a search (`explore`): the percentage of the requests at its entry that may take part, above 0, at "
+        "most 100; if omitted, 5, with a `load` 100.",
     ] = None
     failed_requests_at_most: Annotated[
         Annotated[int, Meta(ge=1, le=1_000_000_000)] | None,
-        "Of a search: it ends when its faults have made this many requests fail; absent: 2000.",
+        "For a search: it ends when its faults have made this many requests fail; if omitted, 2000.",
     ] = None
     deadline_seconds: Annotated[
         float,
@@ -62,8 +62,8 @@ class Safety(Part):
     ] = limits.DEADLINE_DEFAULT
     require_approval: Annotated[
         bool,
-        "Whether it waits until another person than the one who submitted it has approved it (`raftchaos task "
-        "approve`); default false.",
+        "Whether it waits until someone other than its submitter has approved it (`raftchaos task approve`); "
+        "default false.",
     ] = False
     disarm: Annotated[
         list[Literal["selfHarm", "kubeletProbes"]],

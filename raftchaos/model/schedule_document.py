@@ -56,7 +56,7 @@ class Schedule(Part):
     ] = None
     window: Annotated[
         Annotated[str, Meta(max_length=40)] | None,
-        "In which hours random moments lie, such as `Mon-Fri 10:00-16:00` or `22:00-6:00`; absent: in any.",
+        "In which hours random moments lie, such as `Mon-Fri 10:00-16:00` or `22:00-6:00`; if omitted, in any.",
     ] = None
     time_zone: Annotated[
         str,

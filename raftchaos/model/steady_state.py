@@ -64,7 +64,7 @@ class Probe(Part):
     name: Annotated[StepName, "Name of the probe, unique in the orchestration."]
     type: Annotated[ProbeName, "Type of the probe, see below."]
     parameters: Annotated[dict[str, Any], "Parameters of this type of probe."] = {}
-    expect: Annotated[dict[str, Any], "The expected answer, by type of probe."] = {}
+    expect: Annotated[dict[str, Any], "The expected result, by type of probe."] = {}
     during: Annotated[
         list[Literal["before", "chaos", "after"]],
         Meta(min_length=1),
@@ -72,13 +72,15 @@ class Probe(Part):
         "When it must hold: before the first fault, while the steps run (chaos), after them; default all three.",
     ] = field(default_factory=lambda: ["before", "chaos", "after"])
     from_: Annotated[
-        From, "Which nodes ask: one (the default; another takes over if it is lost), targets, {names} or {selector}."
+        From,
+        "Which nodes run the probe: one (the default; another takes over if it is lost), targets, {names} or "
+        "{selector}.",
     ] = field(default="one", name="from")
     interval_seconds: Annotated[
-        float, Meta(ge=0.1, le=3600), "How often it is asked, in seconds, 0.1 to 3600; default 1."
+        float, Meta(ge=0.1, le=3600), "How often the probe runs, in seconds, 0.1 to 3600; default 1."
     ] = 1.0
     timeout_seconds: Annotated[
-        float, Meta(gt=0, le=60), "How long to wait for an answer, in seconds, above 0, at most 60; default 1."
+        float, Meta(gt=0, le=60), "How long to wait for a response, in seconds, above 0, at most 60; default 1."
     ] = 1.0
     hiccup_seconds: Annotated[
         int,
@@ -87,10 +89,11 @@ class Probe(Part):
         "sooner, and more tasks are aborted although their service is healthy.",
     ] = HICCUP
     failure_threshold: Annotated[
-        _Threshold, "How many bad or missing answers in a row end a step early that is broken, 1 to 100; default 3."
+        _Threshold,
+        "How many bad or missing results in a row end a step early because the service is broken, 1 to 100; default 3.",
     ] = 3
     success_threshold: Annotated[
-        _Threshold, "How many good answers in a row the service needs to be healthy at least, 1 to 100; default 1."
+        _Threshold, "Minimum number of good results in a row for the service to count as healthy, 1 to 100; default 1."
     ] = 1
 
     @classmethod

@@ -41,7 +41,7 @@ class Alternative(Part):
     orchestration: Annotated[
         Name | None,
         "Instead of scenario: the name of another ChaosOrchestration in the same files, all steps of which are "
-        "done here. It says only `steps`, and is not run by itself.",
+        "done here. It may contain only `steps`, and is not run by itself.",
     ] = None
     duration_seconds: Annotated[
         Duration,
@@ -64,19 +64,19 @@ class Alternative(Part):
     retries: Annotated[
         Annotated[int, Meta(ge=0, le=limits.STEP_RETRIES)] | None,
         "How many new attempts follow if a fault fails, or if its node is lost and another one can take over "
-        "(leaderAssigned, peerToPeer), 0 to 10; absent: one after a loss, none after a failure. What cannot be "
-        "reverted is never repeated once it may have happened.",
+        "(leaderAssigned, peerToPeer), 0 to 10; if omitted, one after a loss, none after a failure. What cannot "
+        "be reverted is never repeated once it may have happened.",
     ] = None
     backoff_seconds: Annotated[
         Delay | None,
         "How long the first new attempt after a failure waits, in seconds; each further one waits twice as long. "
-        "Absent: 1.",
+        "If omitted, 1.",
     ] = None
-    target_pods: Annotated[TargetPods | None, "Which pods of Kubernetes; absent: those of the document."] = None
+    target_pods: Annotated[TargetPods | None, "Which Kubernetes pods; if omitted, those of the document."] = None
     target_services: Annotated[
         list[TargetService],
         Meta(max_length=limits.TARGET_SERVICES),
-        "Services of Kubernetes, whose pods are meant; absent: those of the document.",
+        "Kubernetes services whose pods are the targets; if omitted, those of the document.",
     ] = []
     search: Annotated[
         Search | None,

@@ -69,25 +69,27 @@ class PodChoice(Part):
 
     selector: Annotated[
         _Selector,
-        "Labels that a pod must have, all of them; absent: all pods of `namespace`.",
+        "Labels that a pod must have, all of them; if omitted, all pods of `namespace`.",
     ] = {}
-    namespace: Annotated[_Namespace | None, "Their namespace; absent: that of the document, or `default`."] = None
+    namespace: Annotated[_Namespace | None, "Their namespace; if omitted, that of the document, or `default`."] = None
     node_selector: Annotated[
         dict[Label, Label],
         Meta(max_length=limits.LABELS),
         "Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone or "
-        "kubernetes.io/hostname; absent: on any node.",
+        "kubernetes.io/hostname; if omitted, on any node.",
     ] = {}
-    count: Annotated[Annotated[int, Meta(ge=1, le=limits.PODS)] | None, "How many of these pods; absent: one."] = None
+    count: Annotated[Annotated[int, Meta(ge=1, le=limits.PODS)] | None, "How many of these pods; if omitted, one."] = (
+        None
+    )
     percent: Annotated[WholePercent | None, "Percentage of these pods, 1 to 100, rounded up, at least one pod."] = None
     container: Annotated[
-        Name | None, "The container that faults of processes and loads are done in; absent: the first."
+        Name | None, "The container in which process faults and resource loads are injected; if omitted, the first."
     ] = None
 
     port: Annotated[
         Annotated[int, Meta(ge=1, le=65_535)] | None,
-        "The TCP port that faults of proxies are done to, such as latency or http_error; absent: those that the "
-        "service or the containers name.",
+        "The TCP port that proxy faults affect, such as latency or http_error; if omitted, those that the service "
+        "or the containers name.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -140,7 +142,7 @@ class TargetService(PodChoice):
     name: Annotated[Name, "Name of the service."]
     selector: Annotated[
         _Selector,
-        "Labels that a pod must have, beside those that the service asks for.",
+        "Labels that a pod must have, in addition to the service's selector.",
     ] = {}
 
     def rule(self, namespace: str) -> PodRule:

@@ -113,7 +113,7 @@ spec:
 """
 
 _PEER_TO_PEER: Final = """\
-# Each step is offered to all targets; the first that ask for it take it.
+# Each step is offered to all targets; the first to claim it run it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:
@@ -164,7 +164,7 @@ spec:
 """
 
 _WEAK_SPOTS: Final = """\
-# Nobody says where to look: each request that takes part draws its own faults. docs/how-to/weak-spots.md explains it.
+# An automatic search: each participating request gets its own set of faults. docs/how-to/weak-spots.md explains it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:

@@ -98,7 +98,7 @@ def _cron(line: str, after: datetime) -> Iterator[datetime]:
         if any(step.isdigit() and int(step) > size for step in re.findall(r"/(\w+)", field)):
             raise ValueError(
                 f"found {field} for the {unit} of the cron line {line!r}, expected a step of at most {size}: no line "
-                "says more; `meanSecondsBetween` does"
+                "can express a larger one; use `meanSecondsBetween`"
             )
     try:
         return CronSim(fields, after)

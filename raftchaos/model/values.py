@@ -125,7 +125,7 @@ Client = Annotated[str, Rule(tells_clients_apart, "clientAddress, connection, tr
 Network = Annotated[
     str,
     Meta(max_length=64),
-    Rule(_is_network, "an IP address or a network without host bits, as 10.1.2.3 or 10.0.0.0/8"),
+    Rule(_is_network, "an IP address or a network without host bits, such as 10.1.2.3 or 10.0.0.0/8"),
 ]
 """An IP address, or a network in CIDR notation without host bits."""
 
@@ -138,10 +138,12 @@ Glob = Annotated[str, Meta(min_length=1, max_length=limits.MATCH_TEXT)]
 PathGlob = Annotated[Glob, Rule(_is_path, "a path that begins with / or *, without its query")]
 """A pattern for the path of a request, or for the service and method of a gRPC call."""
 
-HostGlob = Annotated[Glob, Rule(_HOST_GLOB.fullmatch, "a host name, as api.example.com or *.example.com")]
+HostGlob = Annotated[Glob, Rule(_HOST_GLOB.fullmatch, "a host name, such as api.example.com or *.example.com")]
 """A pattern for host names."""
 
-Called = Annotated[str, Rule(_is_called, "a host name, or one with a port, as api.example.com or api.example.com:8443")]
+Called = Annotated[
+    str, Rule(_is_called, "a host name, or one with a port, such as api.example.com or api.example.com:8443")
+]
 """A host, with an optional port, that a client names in its TLS handshake."""
 
 Status = Annotated[

@@ -21,7 +21,7 @@ from raftchaos.model.violations import InvalidExpression, InvalidValue, MissingF
 
 ENVIRONMENT: Final = "fromEnvironment"
 """The key of a variable that is read from the user's environment, as in `{fromEnvironment: REGION, default: eu-1}`."""
-VARIABLE_RULE: Final = "letters, digits and _, no digit first, and no word of expressions"
+VARIABLE_RULE: Final = "letters, digits and _, not starting with a digit, and not a keyword of expressions"
 
 SHOWN: Final = 60
 _WORDS: Final = "and|or|not|in|is|if|else|[Tt]rue|[Ff]alse|[Nn]one|self|steps|probes"

@@ -77,7 +77,7 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
         expected = "a YAML document: check the indentation"
         if "cannot start any token" in actual and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
             actual = "a tab"
-            expected = "spaces: YAML takes no tabs at the beginning of a line"
+            expected = "spaces: YAML does not allow tabs at the beginning of a line"
         problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax(expected))
         # A scalar or list before the syntax error is probably just the beginning of the broken document.
         builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]
@@ -115,17 +115,19 @@ class _Reader(Struct):
             self._spoil(
                 path,
                 f"the alias *{str(event.anchor)[:20]}",
-                InvalidSyntax("the value itself, written out (aliases are not taken)"),
+                InvalidSyntax("the value itself, written out (aliases are not supported)"),
             )
             return None
         if event.anchor is not None:
             self._note(
                 path,
                 f"the anchor &{str(event.anchor)[:20]}",
-                InvalidSyntax("the value alone (anchors and aliases are not taken)"),
+                InvalidSyntax("the value alone (anchors and aliases are not supported)"),
             )
         if event.tag is not None:
-            self._note(path, f"the tag {str(event.tag)[:40]}", InvalidSyntax("the value alone (tags are not taken)"))
+            self._note(
+                path, f"the tag {str(event.tag)[:40]}", InvalidSyntax("the value alone (tags are not supported)")
+            )
         if isinstance(event, yaml.ScalarEvent):
             return event.value if event.style else self._plain(event.value, path)
         if len(path) >= limits.DOCUMENT_DEPTH:

@@ -163,7 +163,7 @@ class Explorer:
         if outcome.error is None:
             if outcome.untouched:
                 message = f"{_name(outcome.untouched)} touched nothing, so {_name(faults)} was not tried"
-                explanation = "a cache may have answered, or the fault is of another protocol"
+                explanation = "a cache may have answered, or the fault is for a different protocol"
                 warnings.warn(f"{message}: {explanation}", UntouchedFault, stacklevel=4)
             else:
                 self._found.held.append(faults)

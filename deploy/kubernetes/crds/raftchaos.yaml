@@ -33,7 +33,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: What is done, where, and how far it may go.
+            description: The faults, their targets, and the safety limits.
             type: object
             properties:
               description:
@@ -43,7 +43,7 @@ spec:
                 maxLength: 4096
               environment:
                 description: Which environment it is meant for, such as prod. Nodes whose peers were started with `--environment`
-                  take only experiments that say the same.
+                  accept only experiments with the same value.
                 type: string
                 pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                 minLength: 1
@@ -106,8 +106,8 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               steadyState:
-                description: 'What must be true of the service: before the first fault, or none is injected; while the steps
-                  run, or the task is aborted; and after them.'
+                description: Conditions that the service must meet before the first fault (otherwise none is injected), while
+                  the steps run (otherwise the task is aborted), and after them.
                 type: array
                 maxItems: 32
                 items:
@@ -143,7 +143,7 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     expect:
-                      description: The expected answer, by type of probe.
+                      description: The expected result, by type of probe.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     during:
@@ -163,17 +163,17 @@ spec:
                         - chaos
                         - after
                     from:
-                      description: 'Which nodes ask: one (the default; another takes over if it is lost), targets, {names}
-                        or {selector}.'
+                      description: 'Which nodes run the probe: one (the default; another takes over if it is lost), targets,
+                        {names} or {selector}.'
                       x-kubernetes-preserve-unknown-fields: true
                     intervalSeconds:
-                      description: How often it is asked, in seconds, 0.1 to 3600; default 1.
+                      description: How often the probe runs, in seconds, 0.1 to 3600; default 1.
                       type: number
                       default: 1.0
                       minimum: 0.1
                       maximum: 3600
                     timeoutSeconds:
-                      description: How long to wait for an answer, in seconds, above 0, at most 60; default 1.
+                      description: How long to wait for a response, in seconds, above 0, at most 60; default 1.
                       type: number
                       default: 1.0
                       maximum: 60
@@ -187,15 +187,15 @@ spec:
                       minimum: 0
                       maximum: 600
                     failureThreshold:
-                      description: How many bad or missing answers in a row end a step early that is broken, 1 to 100; default
-                        3.
+                      description: How many bad or missing results in a row end a step early because the service is broken,
+                        1 to 100; default 3.
                       type: integer
                       default: 3
                       minimum: 1
                       maximum: 100
                     successThreshold:
-                      description: How many good answers in a row the service needs to be healthy at least, 1 to 100; default
-                        1.
+                      description: Minimum number of good results in a row for the service to count as healthy, 1 to 100;
+                        default 1.
                       type: integer
                       default: 1
                       minimum: 1
@@ -223,15 +223,15 @@ spec:
                   - name
                   properties:
                     url:
-                      description: Where they go, as http://shop.example:8080/checkout; redirects are not followed, and an
-                        answer of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.
+                      description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed,
+                        and a status of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.
                       type: string
                       maxLength: 1024
                     address:
                       description: 'HOST:PORT in place of a URL: connections are made and closed.'
                       type: string
                     requestsPerSecond:
-                      description: How many requests a second, of all nodes together that send them, above 0, at most 1000.
+                      description: Requests per second, in total over all sending nodes, above 0, at most 1000.
                       type: number
                       maximum: 1000.0
                       minimum: 0
@@ -260,8 +260,8 @@ spec:
                       type: boolean
                       default: true
                     timeoutSeconds:
-                      description: A request without its whole answer by then has failed, in seconds after it was due, above
-                        0, at most 60; default 5.
+                      description: Seconds after its scheduled time at which a request without a complete response fails,
+                        above 0, at most 60; default 5.
                       type: number
                       default: 5.0
                       maximum: 60.0
@@ -273,19 +273,19 @@ spec:
                       type: object
                       properties:
                         read:
-                          description: 'Where the records are read; absent: where they are written. Required for HTTP: with
-                            `{record}` it is asked for each, and 404 or 410 means that it is missing; without, one answer
-                            has all. An answer must contain the names of its records.'
+                          description: 'Where the records are read; if omitted, where they are written. Required for HTTP:
+                            with `{record}`, the URL is requested for each record, and 404 or 410 means that it is missing;
+                            without it, one response lists all records. A response must contain the names of its records.'
                           type: string
                           maxLength: 1024
                         ordered:
-                          description: 'For HTTP: the one answer has the records in the order of their writes, so that can
-                            be checked; default false. Of other stores the order is always checked.'
+                          description: 'For HTTP: the single response lists the records in the order of their writes, so the
+                            order can be checked; default false. For other stores the order is always checked.'
                           type: boolean
                           default: false
                         allow:
                           description: 'What does not fail the experiment, and is only counted: lost, doubled, outOfOrder;
-                            absent: none.'
+                            if omitted, none.'
                           x-kubernetes-preserve-unknown-fields: true
                         retries:
                           description: How often a failed write is sent again, as clients do, 0 to 5; default 0. All tries
@@ -313,7 +313,7 @@ spec:
                         or {selector}; they share the rate.'
                       x-kubernetes-preserve-unknown-fields: true
               steps:
-                description: What is done, one after another.
+                description: The steps, which run one after another.
                 type: array
                 minItems: 1
                 maxItems: 200
@@ -356,7 +356,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                     orchestration:
                       description: 'Instead of scenario: the name of another ChaosOrchestration in the same files, all steps
-                        of which are done here. It says only `steps`, and is not run by itself.'
+                        of which are done here. It may contain only `steps`, and is not run by itself.'
                       type: string
                       pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                       minLength: 1
@@ -386,43 +386,43 @@ spec:
                       maxProperties: 64
                       x-kubernetes-preserve-unknown-fields: true
                     retries:
-                      description: 'How many new attempts follow if a fault fails, or if its node is lost and another one
-                        can take over (leaderAssigned, peerToPeer), 0 to 10; absent: one after a loss, none after a failure.
-                        What cannot be reverted is never repeated once it may have happened.'
+                      description: How many new attempts follow if a fault fails, or if its node is lost and another one can
+                        take over (leaderAssigned, peerToPeer), 0 to 10; if omitted, one after a loss, none after a failure.
+                        What cannot be reverted is never repeated once it may have happened.
                       type: integer
                       minimum: 0
                       maximum: 10
                     backoffSeconds:
-                      description: 'How long the first new attempt after a failure waits, in seconds; each further one waits
-                        twice as long. Absent: 1.'
+                      description: How long the first new attempt after a failure waits, in seconds; each further one waits
+                        twice as long. If omitted, 1.
                       type: number
                       minimum: 0
                       maximum: 86400.0
                     targetPods:
-                      description: 'Which pods of Kubernetes; absent: those of the document.'
+                      description: Which Kubernetes pods; if omitted, those of the document.
                       type: object
                       properties:
                         selector:
-                          description: 'Labels that a pod must have, all of them; absent: all pods of `namespace`.'
+                          description: Labels that a pod must have, all of them; if omitted, all pods of `namespace`.
                           type: object
                           maxProperties: 64
                           additionalProperties:
                             type: string
                         namespace:
-                          description: 'Their namespace; absent: that of the document, or `default`.'
+                          description: Their namespace; if omitted, that of the document, or `default`.
                           type: string
                           pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                           minLength: 1
                           maxLength: 63
                         nodeSelector:
-                          description: 'Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                            or kubernetes.io/hostname; absent: on any node.'
+                          description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
+                            or kubernetes.io/hostname; if omitted, on any node.
                           type: object
                           maxProperties: 64
                           additionalProperties:
                             type: string
                         count:
-                          description: 'How many of these pods; absent: one.'
+                          description: How many of these pods; if omitted, one.
                           type: integer
                           minimum: 1
                           maximum: 100
@@ -432,14 +432,15 @@ spec:
                           minimum: 1
                           maximum: 100
                         container:
-                          description: 'The container that faults of processes and loads are done in; absent: the first.'
+                          description: The container in which process faults and resource loads are injected; if omitted,
+                            the first.
                           type: string
                           pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                           minLength: 1
                           maxLength: 63
                         port:
-                          description: 'The TCP port that faults of proxies are done to, such as latency or http_error; absent:
-                            those that the service or the containers name.'
+                          description: The TCP port that proxy faults affect, such as latency or http_error; if omitted, those
+                            that the service or the containers name.
                           type: integer
                           minimum: 1
                           maximum: 65535
@@ -463,7 +464,7 @@ spec:
                       - rule: '!has(self.names) || !has(self.selector) || size(self.selector) == 0'
                         message: names or selector, not both
                     targetServices:
-                      description: 'Services of Kubernetes, whose pods are meant; absent: those of the document.'
+                      description: Kubernetes services whose pods are the targets; if omitted, those of the document.
                       type: array
                       maxItems: 16
                       items:
@@ -473,26 +474,26 @@ spec:
                         - name
                         properties:
                           selector:
-                            description: Labels that a pod must have, beside those that the service asks for.
+                            description: Labels that a pod must have, in addition to the service's selector.
                             type: object
                             maxProperties: 64
                             additionalProperties:
                               type: string
                           namespace:
-                            description: 'Their namespace; absent: that of the document, or `default`.'
+                            description: Their namespace; if omitted, that of the document, or `default`.
                             type: string
                             pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                             minLength: 1
                             maxLength: 63
                           nodeSelector:
-                            description: 'Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                              or kubernetes.io/hostname; absent: on any node.'
+                            description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
+                              or kubernetes.io/hostname; if omitted, on any node.
                             type: object
                             maxProperties: 64
                             additionalProperties:
                               type: string
                           count:
-                            description: 'How many of these pods; absent: one.'
+                            description: How many of these pods; if omitted, one.
                             type: integer
                             minimum: 1
                             maximum: 100
@@ -502,14 +503,15 @@ spec:
                             minimum: 1
                             maximum: 100
                           container:
-                            description: 'The container that faults of processes and loads are done in; absent: the first.'
+                            description: The container in which process faults and resource loads are injected; if omitted,
+                              the first.
                             type: string
                             pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                             minLength: 1
                             maxLength: 63
                           port:
-                            description: 'The TCP port that faults of proxies are done to, such as latency or http_error;
-                              absent: those that the service or the containers name.'
+                            description: The TCP port that proxy faults affect, such as latency or http_error; if omitted,
+                              those that the service or the containers name.
                             type: integer
                             minimum: 1
                             maximum: 65535
@@ -608,15 +610,16 @@ spec:
                   - rule: '!has(self.targetPods) || !has(self.targetServices)'
                     message: targetPods or targetServices, not both
               explore:
-                description: 'Instead of steps: a search for the least that breaks the service, {entry, proxies, …}.'
+                description: 'Instead of steps: a search for the smallest sets of faults that break the service, {entry, proxies,
+                  …}.'
                 type: object
                 required:
                 - entry
                 - proxies
                 properties:
                   entry:
-                    description: The proxy in front of the service. It decides who takes part, and sees whether they were
-                      served.
+                    description: The proxy in front of the service. It selects the requests that take part, and sees whether
+                      they were served.
                     type: string
                   proxies:
                     description: The proxies in front of what the service depends on; these get the faults.
@@ -627,8 +630,8 @@ spec:
                     items:
                       type: string
                   faults:
-                    description: 'What is tried at each proxy, each {name, type, parameters}; absent: `down` (http_error with
-                      status 503) and `slow` (latency of 3000 ms).'
+                    description: What is tried at each proxy, each {name, type, parameters}; if omitted, `down` (http_error
+                      with status 503) and `slow` (latency of 3000 ms).
                     type: array
                     minItems: 1
                     maxItems: 16
@@ -655,7 +658,7 @@ spec:
                           minLength: 1
                           maxLength: 63
                         proxies:
-                          description: 'Only at these of the search''s proxies; absent: at all.'
+                          description: The proxies of the search at which it is tried; if omitted, all of them.
                           type: array
                           maxItems: 64
                           x-kubernetes-list-type: set
@@ -674,13 +677,13 @@ spec:
                     default: baggage
                   durationSeconds:
                     description: 'With `identity: none`: how long each set is active, unless the steady state breaks earlier;
-                      in seconds, 1 to 3600; absent: 20. A quarter of that passes before each.'
+                      in seconds, 1 to 3600; if omitted, 20. A quarter of that passes before each.'
                     type: number
                     minimum: 1
                     maximum: 3600
                   everybody:
-                    description: Those of `proxies` whose requests carry no such header, as of Redis or SQL. All requests
-                      get their faults, in turns, and reset_peer stands for http_error there.
+                    description: Those of `proxies` whose requests carry no such header, such as Redis or SQL. Their faults
+                      affect all requests, one set at a time, and reset_peer replaces http_error there.
                     type: array
                     maxItems: 64
                     x-kubernetes-list-type: set
@@ -688,7 +691,7 @@ spec:
                       type: string
                   known:
                     description: Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried,
-                      and no failure.
+                      and do not fail the task.
                     type: array
                     maxItems: 200
                     items:
@@ -708,8 +711,8 @@ spec:
                       minLength: 1
                       maxLength: 256
                   lookOnly:
-                    description: Whether it only looks, without any fault, which proxies the header reaches and which of them
-                      one request uses together; default false. Probes, assertions and hooks are left out then.
+                    description: Whether it only checks, without injecting faults, which proxies the header reaches and which
+                      of them one request uses together; default false. Probes, assertions and hooks are left out then.
                     type: boolean
                     default: false
               hooks:
@@ -781,33 +784,33 @@ spec:
                       description: Name of the proxy that it is about, on all nodes together.
                       type: string
                     holdsForShare:
-                      description: 'Of a probe: at least this share of its answers is as expected (for traffic: of the requests),
-                        above 0, at most 1, such as 0.99. A missing answer is not as expected.'
+                      description: 'For a probe: at least this share of its results is as expected (for traffic: of the requests),
+                        above 0, at most 1, such as 0.99. A missing result counts as unexpected.'
                       type: number
                       maximum: 1
                       minimum: 0
                       exclusiveMinimum: true
                     detectsWithinSeconds:
-                      description: 'Of a probe: its first answer that is not as expected comes within this many seconds of
-                        the first fault. With an `alert`: your monitoring notices.'
+                      description: 'For a probe: its first unexpected result comes within this many seconds of the first fault.
+                        With an `alert`: your monitoring notices.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     recoversWithinSeconds:
-                      description: 'Of a probe: it holds again within this many seconds after the last fault was reverted.'
+                      description: 'For a probe: it holds again within this many seconds after the last fault was reverted.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     retryAmplificationBelow:
-                      description: 'Of a proxy: while faults are active, the request rate grows by less than this factor,
+                      description: 'For a proxy: while faults are active, the request rate grows by less than this factor,
                         1 to 1000.'
                       type: number
                       minimum: 1
                       maximum: 1000
                     breakerOpensWithinSeconds:
-                      description: 'Of a proxy: requests to it stop within this many seconds of the first fault, while it
+                      description: 'For a proxy: requests to it stop within this many seconds of the first fault, while it
                         is active.'
                       type: number
                       maximum: 86400.0
@@ -820,7 +823,7 @@ spec:
                       minimum: 0
                       maximum: 1000
               safety:
-                description: How far it may go.
+                description: Safety limits.
                 type: object
                 properties:
                   maxNodes:
@@ -848,14 +851,14 @@ spec:
                     minimum: 0
                     exclusiveMinimum: true
                   customersPercent:
-                    description: 'Of a search (`explore`): the percentage of the requests at its entry that may take part,
-                      above 0, at most 100; absent: 5, with a `load` 100.'
+                    description: 'For a search (`explore`): the percentage of the requests at its entry that may take part,
+                      above 0, at most 100; if omitted, 5, with a `load` 100.'
                     type: number
                     maximum: 100
                     minimum: 0
                     exclusiveMinimum: true
                   failedRequestsAtMost:
-                    description: 'Of a search: it ends when its faults have made this many requests fail; absent: 2000.'
+                    description: 'For a search: it ends when its faults have made this many requests fail; if omitted, 2000.'
                     type: integer
                     minimum: 1
                     maximum: 1000000000
@@ -868,8 +871,8 @@ spec:
                     minimum: 0
                     exclusiveMinimum: true
                   requireApproval:
-                    description: Whether it waits until another person than the one who submitted it has approved it (`raftchaos
-                      task approve`); default false.
+                    description: Whether it waits until someone other than its submitter has approved it (`raftchaos task
+                      approve`); default false.
                     type: boolean
                     default: false
                   disarm:
@@ -931,9 +934,9 @@ spec:
                       next.'
                     type: string
               retarget:
-                description: 'What happens if a process or a pod ends while a fault is done to it: never (the default): the
-                  fault ends with it; replacements: what takes its place gets the fault for the rest of the time, at most
-                  5 times on each node. Not in the mode peerToPeer, where any node may take the rest.'
+                description: 'What happens if a process or a pod ends while a fault affects it: never (the default): the fault
+                  ends with it; replacements: what takes its place gets the fault for the rest of the time, at most 5 times
+                  on each node. Not in the mode peerToPeer, where any node may take the rest.'
                 type: string
                 enum:
                 - never
@@ -950,7 +953,7 @@ spec:
                 type: boolean
                 default: false
               enableReporting:
-                description: Whether nodes keep what they have seen for its report; default true.
+                description: Whether nodes keep their measurements for the report; default true.
                 type: boolean
                 default: true
               targetPods:
@@ -958,26 +961,26 @@ spec:
                 type: object
                 properties:
                   selector:
-                    description: 'Labels that a pod must have, all of them; absent: all pods of `namespace`.'
+                    description: Labels that a pod must have, all of them; if omitted, all pods of `namespace`.
                     type: object
                     maxProperties: 64
                     additionalProperties:
                       type: string
                   namespace:
-                    description: 'Their namespace; absent: that of the document, or `default`.'
+                    description: Their namespace; if omitted, that of the document, or `default`.
                     type: string
                     pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                     minLength: 1
                     maxLength: 63
                   nodeSelector:
-                    description: 'Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                      or kubernetes.io/hostname; absent: on any node.'
+                    description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
+                      or kubernetes.io/hostname; if omitted, on any node.
                     type: object
                     maxProperties: 64
                     additionalProperties:
                       type: string
                   count:
-                    description: 'How many of these pods; absent: one.'
+                    description: How many of these pods; if omitted, one.
                     type: integer
                     minimum: 1
                     maximum: 100
@@ -987,14 +990,14 @@ spec:
                     minimum: 1
                     maximum: 100
                   container:
-                    description: 'The container that faults of processes and loads are done in; absent: the first.'
+                    description: The container in which process faults and resource loads are injected; if omitted, the first.
                     type: string
                     pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                     minLength: 1
                     maxLength: 63
                   port:
-                    description: 'The TCP port that faults of proxies are done to, such as latency or http_error; absent:
-                      those that the service or the containers name.'
+                    description: The TCP port that proxy faults affect, such as latency or http_error; if omitted, those that
+                      the service or the containers name.
                     type: integer
                     minimum: 1
                     maximum: 65535
@@ -1018,7 +1021,7 @@ spec:
                 - rule: '!has(self.names) || !has(self.selector) || size(self.selector) == 0'
                   message: names or selector, not both
               targetServices:
-                description: 'Instead of nodes: services of Kubernetes, whose pods are meant. A step may name its own.'
+                description: 'Instead of nodes: Kubernetes services whose pods are the targets. A step may name its own.'
                 type: array
                 maxItems: 16
                 items:
@@ -1028,26 +1031,26 @@ spec:
                   - name
                   properties:
                     selector:
-                      description: Labels that a pod must have, beside those that the service asks for.
+                      description: Labels that a pod must have, in addition to the service's selector.
                       type: object
                       maxProperties: 64
                       additionalProperties:
                         type: string
                     namespace:
-                      description: 'Their namespace; absent: that of the document, or `default`.'
+                      description: Their namespace; if omitted, that of the document, or `default`.
                       type: string
                       pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                       minLength: 1
                       maxLength: 63
                     nodeSelector:
-                      description: 'Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                        or kubernetes.io/hostname; absent: on any node.'
+                      description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
+                        or kubernetes.io/hostname; if omitted, on any node.
                       type: object
                       maxProperties: 64
                       additionalProperties:
                         type: string
                     count:
-                      description: 'How many of these pods; absent: one.'
+                      description: How many of these pods; if omitted, one.
                       type: integer
                       minimum: 1
                       maximum: 100
@@ -1057,14 +1060,15 @@ spec:
                       minimum: 1
                       maximum: 100
                     container:
-                      description: 'The container that faults of processes and loads are done in; absent: the first.'
+                      description: The container in which process faults and resource loads are injected; if omitted, the
+                        first.
                       type: string
                       pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                       minLength: 1
                       maxLength: 63
                     port:
-                      description: 'The TCP port that faults of proxies are done to, such as latency or http_error; absent:
-                        those that the service or the containers name.'
+                      description: The TCP port that proxy faults affect, such as latency or http_error; if omitted, those
+                        that the service or the containers name.
                       type: integer
                       minimum: 1
                       maximum: 65535
@@ -1265,7 +1269,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: Faults that are done together.
+            description: Faults that are injected together.
             type: object
             required:
             - faults

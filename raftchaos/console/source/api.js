@@ -32,13 +32,13 @@ export async function ask(path, { method = "GET", body, page = false } = {}) {
     data = await (page && answer.ok ? answer.text() : answer.json());
   } catch (error) {
     if (answer && !answer.ok) throw new Problem(answer.status);
-    const detail = error.name === "TimeoutError" ? "the peer did not respond in time" : "no peer answers";
+    const detail = error.name === "TimeoutError" ? "the peer did not respond in time" : "no peer responds";
     throw new Problem(0, {
       detail,
       hint: method === "GET" ? AGAIN : "The action may or may not have succeeded: check, or try again.",
     });
   }
-  if (data?.code === "unreachable") throw new Problem(0, { detail: "no peer answers", hint: AGAIN }); // from `raftchaos console`
+  if (data?.code === "unreachable") throw new Problem(0, { detail: "no peer responds", hint: AGAIN }); // from `raftchaos console`
   if (UNKNOWN.includes(answer.status) && path !== "/session") signedOut(new Problem(401, ENDED));
   if (!answer.ok) throw new Problem(answer.status, data);
   return data;

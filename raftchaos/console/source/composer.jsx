@@ -69,7 +69,7 @@ const summary = ({ problems, preview }) => {
   if (problems?.length) return `${count(problems.length, "problem")}. Line ${problems[0].line}: ${problems[0].message}`;
   return preview ? touching(preview) : "";
 };
-const touching = ({ targets }) => `It would touch ${targets.length ? count(targets.length, "node") : "nothing"}`;
+const touching = ({ targets }) => `It would affect ${targets.length ? count(targets.length, "node") : "nothing"}`;
 
 /** What the cluster says of a text: its problems, or what it would do now. */
 async function check(text) {
@@ -300,8 +300,8 @@ function Clients({ steps, load = [] }) {
   return (
     !load.length && (
       <p class="notice">
-        No client uses the proxies now, so the faults would have no effect: send requests meanwhile, or give the experiment a{" "}
-        <code>load</code>.
+        No client uses the proxies now, so the faults would have no effect: send requests meanwhile, or give the
+        experiment a <code>load</code>.
       </p>
     )
   );

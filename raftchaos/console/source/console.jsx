@@ -198,7 +198,7 @@ function HaltButton({ name, halted }) {
 /** Above every page that may not be true any more: since when, and what happens meanwhile. */
 function Past({ status, away, alone, ms }) {
   const head = away
-    ? "no peer answers"
+    ? "no peer responds"
     : alone
       ? `this peer, ${status.name}, cannot reach a majority`
       : status.staleReason;

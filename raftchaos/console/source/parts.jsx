@@ -114,7 +114,7 @@ export function Table({ label, columns: all, rows, keyOf, none }) {
   );
 }
 
-const MISSING = ["No peer answers", "It needs a majority of the peers"];
+const MISSING = ["No peer responds", "It needs a majority of the peers"];
 
 /**
  * A button that does something, and says what went wrong. With `sure`, a question, it asks first; `sure.text` may say

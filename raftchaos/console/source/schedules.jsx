@@ -36,7 +36,11 @@ export function Schedules() {
       )}
       <Action
         does={() => ask(path`/schedules/${one.name}`, { method: "DELETE" })}
-        sure={{ title: `Forget the schedule ${one.name}?`, text: "Tasks that it has already started are not affected.", yes: "Forget it" }}
+        sure={{
+          title: `Forget the schedule ${one.name}?`,
+          text: "Tasks that it has already started are not affected.",
+          yes: "Forget it",
+        }}
       >
         Forget…
       </Action>

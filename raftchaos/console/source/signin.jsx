@@ -22,7 +22,7 @@ export function SignIn({ onDone, problem }) {
   return (
     <main class="signin">
       <img src="/console/icon.svg" alt="" width="44" height="44" />
-      <h1>{away ? "No peer answers" : "Sign in to raftchaos"}</h1>
+      <h1>{away ? "No peer responds" : "Sign in to raftchaos"}</h1>
       {problem.code === "left" && !refused ? (
         <p>{sentence(problem.message)}.</p>
       ) : (

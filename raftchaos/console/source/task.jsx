@@ -203,7 +203,7 @@ const Probes = ({ probes, ended }) => (
       rows={probes}
       columns={[
         ["Probe", (probe) => probe.name],
-        [ended ? "At the end" : "Newest answer", (probe) => <State of={stateNow(probe)} />],
+        [ended ? "At the end" : "Latest result", (probe) => <State of={stateNow(probe)} />],
         ["In all", answers],
         ["Could not be checked", (probe) => (probe.unknown ? many(probe.unknown) : "–")],
         ["First problem", (probe) => probe.told[0]?.text ?? "–"],
@@ -214,7 +214,7 @@ const Probes = ({ probes, ended }) => (
 
 /** What each step has touched, in the units of its faults; node by node where somebody looks closer. */
 const Touched = ({ task }) => (
-  <Card title="What was touched">
+  <Card title="What was affected">
     <Table
       label="Faults by step"
       keyOf={(step) => step.index}
@@ -224,7 +224,7 @@ const Touched = ({ task }) => (
         ["Step", (step) => step.name],
         ["Fault", (step) => step.faults.map((one) => <span title={settings(one.parameters)}>{one.type} </span>)],
         ["State", (step) => <State of={step.status} />],
-        ["Touched", (step) => step.effects?.map(touched).join(", ") || "–"],
+        ["Affected", (step) => step.effects?.map(touched).join(", ") || "–"],
         ["Where", (step) => <Runs runs={step.runs} />],
       ]}
     />
@@ -241,7 +241,7 @@ const Runs = ({ runs }) => (
       {runs.map((run) => (
         <li key={run.id}>
           <strong>{run.node}</strong> <State of={run.status} />{" "}
-          {[run.effects.map(touched).join(", ") && `touched ${run.effects.map(touched).join(", ")}`, run.why]
+          {[run.effects.map(touched).join(", ") && `affected ${run.effects.map(touched).join(", ")}`, run.why]
             .filter(Boolean)
             .join("; ")}
         </li>

@@ -76,9 +76,10 @@ class KafkaErrorParameters(ConnectionFaultParameters):
 
     error: Annotated[
         KafkaErrorName,
-        "Kafka's name for the error. not_leader_or_follower (the default): the leader has moved; leader_not_available: there "
-        "is none, as Metadata says, too; request_timed_out, not_enough_replicas_after_append: the records are written "
-        "all the same; throttle: a quota is exceeded. Only requests that a broker could fail with this error get it, unless "
+        "Kafka's name for the error. not_leader_or_follower (the default): the leader has moved; "
+        "leader_not_available: there is no leader, and Metadata reports that too; request_timed_out, "
+        "not_enough_replicas_after_append: the records are still written; throttle: a quota is exceeded. "
+        "Only requests that a broker could fail with this error get it, unless "
         f"`match` has an `api`. All of them: {_NAMES}.",
     ] = "not_leader_or_follower"
     throttle_ms: Annotated[

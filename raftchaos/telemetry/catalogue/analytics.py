@@ -46,7 +46,7 @@ METRICS: Final = (
         "raftchaos_chaos_impact_severity",
         "gauge",
         "0 to 1",
-        "Severity of the worst anomaly that is open at this peer, expected or not; NaN while its analyst is not there",
+        "Severity of the worst anomaly that is open at this peer, expected or not; NaN while its analyst is down",
     ),
     Metric(
         "raftchaos_health_score",

@@ -108,7 +108,7 @@ async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser
     await browser.open(link(cluster))
     await browser.click("New experiment")
     await browser.click("dependency-down")
-    await browser.sees("It would touch 3 nodes")
+    await browser.sees("It would affect 3 nodes")
     await browser.click("New")
     await browser.click("Begin anew")
     await browser.click("http_error")
@@ -118,7 +118,7 @@ async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser
         await browser.write(text)
     await browser.sees("probability: 0.5")
     await browser.click("Add to the experiment")
-    await browser.sees("It would touch 3 nodes")
+    await browser.sees("It would affect 3 nodes")
     await browser.sees("node-3 proxy web")
 
     await browser.value("document.querySelector('.editor').shadowRoot.querySelector('.cm-content').focus()")
@@ -191,7 +191,7 @@ async def test_an_experiment_is_written_and_run_by_keyboard(
             "steps:", "  steps:"
         )
     )
-    await browser.sees("It would touch 3 nodes")
+    await browser.sees("It would affect 3 nodes")
     await _tab_to(browser, "Run it on 3 nodes")
     await browser.press("Enter")
     await browser.until("location.hash.startsWith('#/tasks/typed-')")
@@ -238,7 +238,7 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(
     await browser.until("location.hash.startsWith('#/tasks/test-')")
     await asyncio.to_thread(lasting.cluster.wait_task, await browser.value("location.hash.split('/').at(-1)"), 60)
     assert len(peer.get("/api/v1/tasks")["tasks"]) == before + 1
-    await browser.until("document.querySelector('td[data-head=Touched]')?.innerText.includes(', ')")  # two units
+    await browser.until("document.querySelector('td[data-head=Affected]')?.innerText.includes(', ')")  # two units
 
 
 async def test_a_sick_node_is_told_whichever_peer_answers(
@@ -387,7 +387,7 @@ async def test_the_page_claims_no_more_than_is_known(
 
     await browser.open("about:blank")
     await browser.open(address)  # it was used, by this browser
-    await browser.sees("No peer answers")
+    await browser.sees("No peer responds")
     for peer in (first, second):
         peer.start()
     await browser.sees("Everything is halted.")

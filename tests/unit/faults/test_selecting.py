@@ -263,7 +263,7 @@ def test_bad_parameters_are_told() -> None:
     assert "either count, or" in bad("file_descriptors", count=1, name="x")
     assert "either unit" in bad("process_restart")
     assert "a unit alone" in bad("process_restart", unit="a.service", name="x")
-    assert "beside the command" in bad("process_restart", command=["x"])
+    assert "the command together with" in bad("process_restart", command=["x"])
     assert "plug-in folder" in bad("process_restart", command=["../x"], name="x")
     assert "at least one entry" in bad("process_restart", command=[], name="x")
     assert "full name of a systemd unit" in bad("process_restart", unit="--all")

@@ -301,4 +301,4 @@ def test_two_phases_that_expect_different_answers_of_the_same_page() -> None:
     text = yaml.safe_dump({"apiVersion": "chaos-mesh.org/v1alpha1", "kind": "Workflow", "metadata": {"name": "a"},
                            "spec": {"entry": "all", "templates": templates}})  # fmt: skip
     assert [probe["name"] for probe in spec_of(text)["steadyState"]] == ["works"]
-    assert "'fails' expects another answer than 'works'" in _lost(text)
+    assert "'fails' expects a different response than 'works'" in _lost(text)

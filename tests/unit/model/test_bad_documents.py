@@ -94,7 +94,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
     ("pods of the system", HEAD + STEP + "  targetPods: {selector: {a: b}, namespace: kube-system}", "spec.targetPods.namespace", 8, "invalid-value", "never touched", None),
     ("pods of nowhere", HEAD + STEP + "  targetPods: {selector: {}}", "spec.targetPods", 8, "missing-field", "selector or namespace", None),
     ("pods by name and by label", HEAD + STEP + "  targetPods: {names: [web-0], selector: {a: b}}", "spec.targetPods", 8, "mutually-exclusive", "names or selector, not both", None),
-    ("pods and nodes", HEAD + STEP.replace("latency", "partition") + "  targetPods: {selector: {a: b}}\n  targetNodes: {names: [a]}", "spec.targetNodes", 9, "conflict", "beside pods", None),
+    ("pods and nodes", HEAD + STEP.replace("latency", "partition") + "  targetPods: {selector: {a: b}}\n  targetNodes: {names: [a]}", "spec.targetNodes", 9, "conflict", "both nodes and pods", None),
     ("pods for whoever is free", HEAD + STEP.replace("latency", "partition") + "  targetPods: {selector: {a: b}}\n  coordinationMode: peerToPeer", "spec.coordinationMode", 9, "conflict", "parallel or sequential", None),
     ("pods for one step", HEAD + STEP.replace("latency", "partition") + "      targetPods: {selector: {a: b}}\n    - {name: two, scenario: cpu_load}", "spec.steps[1]", 9, "conflict", "pods for each step", None),
     ("a fault that pods cannot have", HEAD + STEP.replace("latency", "clock_offset") + "      parameters: {command: [a], offsetSeconds: 1}\n  targetPods: {selector: {a: b}}", "spec.steps[0]", 6, "conflict", "cannot be done to pods", None),

@@ -145,7 +145,7 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({"faults": [fault("latency"), fault("http_error")]}, {}, "explore.faults[1].name", "again"),
         ({"faults": [{**fault("latency"), "proxies": ["stock"]}]}, {}, "explore.proxies[1]", "gets no fault"),
         ({"proxies": [f"{'p' * 50}{n}" for n in range(64)]}, {}, "explore", "too large"),
-        ({}, {"steps": [{"name": "a", "scenario": "latency"}]}, "steps", "beside explore"),
+        ({}, {"steps": [{"name": "a", "scenario": "latency"}]}, "steps", "both steps and explore"),
         ({}, {"targetPods": {"namespace": "shop"}}, "targetPods", "nodes"),
         ({}, {"targetNodes": {"count": 1}}, "targetNodes", "names or selector"),
         ({}, {"rollout": {"stages": [1, 2]}}, "rollout", "customersPercent"),

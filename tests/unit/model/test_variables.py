@@ -126,7 +126,7 @@ def test_problems_name_what_comes_from_the_environment_and_do_not_show_it() -> N
 @pytest.mark.parametrize("name", ["a-b", "1a", "steps", "not", "a" * 64])
 def test_a_name_that_no_expression_could_say(name: str) -> None:
     (problem,) = problems_of(SHORTEST + f"  variables: {{{name}: 1}}\n")
-    assert "no word of expressions" in problem["expected"]
+    assert "not a keyword of expressions" in problem["expected"]
 
 
 def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -148,7 +148,7 @@ def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch
         ("{{ slow.mss }}", '{{ slow.mss }}: no "mss" there', "ms"),
         ("{{ slow.ms * 2 }}", "mul in an expression", None),
         ("{{ 2 ** 9 }}", "pow in an expression", None),
-        ("{{ proxy + 1 }}", "beside +", None),
+        ("{{ proxy + 1 }}", "as an operand of +", None),
         ("{{ 1 / 0 }}", "division by zero", None),
         ("{{ (5 if slow.ms == 0) - 1 }}", "no else section", None),
         ('{{ slow["\\ud800"] }}', "no expression", None),

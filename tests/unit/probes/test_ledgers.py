@@ -247,12 +247,12 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
 @pytest.mark.parametrize(
     ("load", "expected"),
     [
-        ('url: "redis://cache"', "`ledger: {}` beside the url of a store"),
-        ('url: "redis://cache/orders", ledger: {}', "a URL, as"),
+        ('url: "redis://cache"', "`ledger: {}` together with the url of a store"),
+        ('url: "redis://cache/orders", ledger: {}', "a URL, such as"),
         ('url: "http://shop/orders", ledger: {read: "http://shop/orders"}', "{record} in url, headers or body"),
         ('url: "http://shop/{record}", ledger: {}', "ledger.read: the URL"),
         ('url: "redis://cache", ledger: {read: "postgresql://db/shop"}', "ledger.read in the protocol of url"),
-        ('address: "cache:6379", ledger: {}', "url beside ledger"),
+        ('address: "cache:6379", ledger: {}', "url together with ledger"),
     ],
 )
 def test_a_ledger_that_could_not_be_kept_is_refused(load: str, expected: str) -> None:
