@@ -72,7 +72,7 @@ ON_B = document("a", "{name: x, orchestration: b}")
         (ON_B + BAD_DAY, "spec.steps[0].orchestration", "unknown"),
         (document("b", "{name: x, orchestration: b}"), "spec.steps", "steps of each other"),
         (ON_B + document("b", "{name: x, orchestration: a}"), "spec.steps", "steps of each other"),
-        (ON_B + document("b", SLOW, "  maxIterations: 2\n"), "spec.steps[0].orchestration", "says maxIterations"),
+        (ON_B + document("b", SLOW, "  maxIterations: 2\n"), "spec.steps[0].orchestration", "sets maxIterations"),
         (document("a", "{name: x, orchestration: b, durationSeconds: 3}") + document("b", SLOW), "spec.steps[0]", ""),
     ],
 )
