@@ -19,7 +19,7 @@ import uvloop
 
 from benchmarks.report import quantiles
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 
 PAYLOAD = b"x" * 200
 TIMEOUT = 10.0
@@ -31,7 +31,7 @@ class Counter:
     def __init__(self) -> None:
         self.count = 0
 
-    def apply(self, entry: Entry) -> object:
+    def apply(self, entry: CommittedEntry) -> object:
         """Count the entry."""
         self.count += 1
         return {"count": self.count}

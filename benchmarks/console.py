@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.load import weigh
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import Door
+from raftchaos.api.callers import ListenerPolicy
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
 from raftchaos.model.loading import parse_submission
@@ -77,7 +77,7 @@ async def measure(nodes: int, tasks: int, running: int, rounds: int) -> dict[str
     """Seconds of each round, with an empty cache and with a full one."""
     peer = large(nodes, tasks, running)
     server = ApiServer(peer, SystemClock())
-    url = f"http://{await server.start('127.0.0.1', 0, Door(insecure=True))}/"
+    url = f"http://{await server.start('127.0.0.1', 0, ListenerPolicy(insecure=True))}/"
     found: dict[str, list[float]] = {"empty cache": [], "full cache": []}
     used = []
     weigh(os.getpid(), -10)  # the browser inherits it

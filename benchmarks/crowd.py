@@ -31,15 +31,15 @@ from benchmarks.report import machine, show, table
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.lease_keeper import LeaseKeeper
+from raftchaos.agent.lease_keeper import LeaseRenewer
 from raftchaos.agent.registration import Registration
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.client import Client
 from raftchaos.client.ways import Credentials
 from raftchaos.clock import SystemClock
 from raftchaos.consensus.replica import ReplicaConfig
 from raftchaos.core.commands import RegisterNode
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.model.api.cluster import JoinBody
@@ -57,7 +57,7 @@ PATIENCE = 60.0
 class Unapplied:
     """The state machine of an observer that reads the state of another."""
 
-    def apply(self, entry: Entry) -> object:
+    def apply(self, entry: CommittedEntry) -> object:
         return {"ok": True}
 
     def snapshot(self) -> bytes:
@@ -76,7 +76,7 @@ class Crowd:
         self._tasks: list[asyncio.Task[None]] = []
         self._pinging: list[asyncio.Task[None]] = []
         self._replicas: list[PeerReplica] = []
-        self.keepers: list[LeaseKeeper] = []
+        self.keepers: list[LeaseRenewer] = []
         self.halts: list[LocalHalts] = []
 
     async def add(self) -> None:
@@ -89,13 +89,13 @@ class Crowd:
         config = ReplicaConfig(name, answer.cluster, directory, 1, folder, address, address)
         replica = PeerReplica.join(config, Unapplied() if self._replicas else self._state, members=answer.members)
         self._replicas.append(replica)
-        peer = ThisPeer(
+        peer = PeerContext(
             name, 1, directory, log=replica, machine=self._state, clock=LogClock(SystemClock(), self._state)
         )
         registration = Registration(
             peer, describe=lambda: RegisterNode(name, 1, version=VERSION, **places), clean=lambda: True
         )
-        self.keepers.append(LeaseKeeper(peer, health=tuple))
+        self.keepers.append(LeaseRenewer(peer, health=tuple))
         self.halts.append(LocalHalts(folder, peer))
         await replica.start()
         async with asyncio.timeout(PATIENCE):
@@ -129,7 +129,7 @@ def cpu(peer: PeerProcess) -> float:
 async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, float]:
     """Everything at the present size."""
     leader = await asyncio.to_thread(cluster.leader)
-    voter = next(peer for peer in cluster.running() if peer is not leader)
+    voter = next(peer for peer in cluster.is_valid() if peer is not leader)
     await asyncio.sleep(1)
     await crowd.spread()
     before = cpu(leader), cpu(voter)
@@ -137,7 +137,7 @@ async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, 
     resting = (cpu(leader) - before[0]) / seconds
     found = {
         "observers": len(crowd.keepers),
-        "with a lease": sum(keeper.running() for keeper in crowd.keepers),
+        "with a lease": sum(keeper.has_lease() for keeper in crowd.keepers),
         "leader %": round(resting * 100, 1),
         "voter %": round((cpu(voter) - before[1]) / seconds * 100, 1),
     }
@@ -162,7 +162,7 @@ async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, 
 async def run(cluster: Cluster, sizes: list[int], seconds: float) -> list[dict[str, float]]:
     """Measure every size in one growing cluster."""
     found = []
-    address = f"127.0.0.1:{cluster.running()[0].api}"
+    address = f"127.0.0.1:{cluster.is_valid()[0].api}"
     async with Client([address], credentials=Credentials(insecure=True)) as client, asyncio.TaskGroup() as group:
         crowd = Crowd(cluster.root, client, group)
         try:
@@ -191,7 +191,7 @@ def main() -> None:
         try:
             with contextlib.chdir(options.voters_of):  # `python -m` takes the code of the folder in which it starts
                 cluster.start(3)
-            for pid in (os.getpid(), *(peer.pid for peer in cluster.running())):
+            for pid in (os.getpid(), *(peer.pid for peer in cluster.is_valid())):
                 weigh(pid, FIRST)
             found = uvloop.run(run(cluster, options.observers, options.seconds))
         finally:

@@ -11,16 +11,16 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.core.tickets import Deal, Hand, Ticket
+from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialToken
 from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Send
-from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.delayline import BufferBudget
 from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.exploring.member import Member
+from raftchaos.proxy.exploring.member import TrialHeaderCodec
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.explore import Explore
-from raftchaos.proxy.stats import Stats
-from raftchaos.proxy.toxic import Fault
+from raftchaos.proxy.stats import ProxyCounters
+from raftchaos.proxy.toxic import TrafficFault
 from raftchaos.records.record import to_plain
 
 _TIMES: Final = 300
@@ -37,18 +37,20 @@ _RESPONSE: Final = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConten
 _DOWN: Final = Candidate("stock", "down", "http_error", {"statusCode": 503})
 _SLOW: Final = Candidate("stock", "slow", "latency", {"latencyMs": 1.0})
 _MARKS: Final = Candidate("shop", "", "http_modify", {"direction": "upstream", "setHeaders": {"baggage": "a=b"}})
-_DEAL: Final = Deal((Hand("GET /api/stock/{id}", 1.0, tuple(Ticket(n, (0, 5)) for n in range(_TIMES))),))
+_DEAL: Final = Assignment(
+    (EndpointAssignment("GET /api/stock/{id}", 1.0, tuple(TrialToken(n, (0, 5)) for n in range(_TIMES))),)
+)
 
-Case = Callable[[], Sequence[Fault]]
+Case = Callable[[], Sequence[TrafficFault]]
 
 
-def _explore(proxy: str, deal: Deal | None = None) -> Case:
-    def made() -> Sequence[Fault]:
+def _explore(proxy: str, deal: Assignment | None = None) -> Case:
+    def made() -> Sequence[TrafficFault]:
         exploration = Exploration("shop", (_DOWN, _SLOW), customers_share=1.0)
-        fault = Explore.read({"exploration": to_plain(exploration)}, 1)
-        fault.place(ProxySpec(proxy, "127.0.0.1:1", "127.0.0.1:2"))
+        fault = Explore.from_parameters({"exploration": to_plain(exploration)}, 1)
+        fault.bind_to_proxy(ProxySpec(proxy, "127.0.0.1:1", "127.0.0.1:2"))
         fault.exchange(deal, 1.0, 1e6)
-        return fault.parts(1.0)
+        return fault.active_parts(1.0)
 
     return made
 
@@ -57,8 +59,8 @@ def _matching(candidate: Candidate, *, hits: bool) -> list[Case]:
     """By a header, as one would inject faults into marked requests by hand, and by the cheaper path."""
     wanted = ["*" if hits else "*other*"]
 
-    def made(match: dict[str, Any]) -> Sequence[Fault]:
-        return [FAULTS[candidate.type].read({**candidate.parameters, "match": match}, 1)]
+    def made(match: dict[str, Any]) -> Sequence[TrafficFault]:
+        return [FAULTS[candidate.type].from_parameters({**candidate.parameters, "match": match}, 1)]
 
     return [partial(made, {"header": {"baggage": wanted}}), partial(made, {"path": wanted})]
 
@@ -74,25 +76,27 @@ CASES: Final[dict[str, tuple[Case, list[Case], tuple[int, ...] | None]]] = {
 """The search, the faults to compare it with, and the faults of the requests' tickets."""
 
 
-def microseconds(faults: Sequence[Fault], requests: Sequence[bytes]) -> float:
+def microseconds(faults: Sequence[TrafficFault], requests: Sequence[bytes]) -> float:
     """CPU time of one request with its response."""
-    engine, now = Engine(Stats(), Budget()), 1.0
-    engine.open(faults, now)
+    engine, now = Engine(ProxyCounters(), BufferBudget()), 1.0
+    engine.on_open(faults, now)
     began = time.process_time()
     for request in requests:
-        sent = engine.receive(UPSTREAM, request, now)[0]
+        sent = engine.on_data(UPSTREAM, request, now)[0]
         assert type(sent) is Send
-        if sent.direction == UPSTREAM and type(engine.receive(DOWNSTREAM, _RESPONSE, now)[0]) is not Send:
+        if sent.direction == UPSTREAM and type(engine.on_data(DOWNSTREAM, _RESPONSE, now)[0]) is not Send:
             now += 0.002
-            engine.wake(now)
+            engine.on_wake(now)
     return (time.process_time() - began) / len(requests) * 1e6
 
 
 def main() -> None:
     """Print the least of several rounds, which take turns."""
-    member = Member("baggage", 1)
+    member = TrialHeaderCodec("baggage", 1)
     for name, (search, faults, drawn) in CASES.items():
-        members = (b"" if drawn is None else b"," + member.text(Ticket(number, drawn)) for number in range(_TIMES))
+        members = (
+            b"" if drawn is None else b"," + member.encode_token(TrialToken(number, drawn)) for number in range(_TIMES)
+        )
         requests = [_HEAD % pair for pair in enumerate(members)]
         rounds = [[microseconds(case(), requests) for case in (search, *faults)] for _ in range(_ROUNDS)]
         ours, header, path = map(min, zip(*rounds, strict=True))

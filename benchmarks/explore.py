@@ -24,27 +24,27 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.core.exploring.chance import Chance
-from raftchaos.core.exploring.contests import Contest, Standing
-from raftchaos.core.exploring.table import Table
-from raftchaos.core.exploring.traffic import hand_size, shares
-from raftchaos.core.tickets import Deal, Hand, Seen
-from raftchaos.model.weak_spots import HELD, Exploration, Faults, State
-from tests.support.exploration.null_scenarios import finds_falsely, holds_falsely
-from tests.support.exploration.search_driver import Stage
-from tests.support.exploration.simulated_services import Shop, drawn_shop
+from raftchaos.core.exploring.chance import SeededRandom
+from raftchaos.core.exploring.contests import PairedTestRunner, PairedTestState
+from raftchaos.core.exploring.table import TrialTracker
+from raftchaos.core.exploring.traffic import allocate_shares, trials_per_assignment
+from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialReport
+from raftchaos.model.weak_spots import MAX_TOLERATED_FAILURE_SHARE, Exploration, FaultSet, FaultSetState
+from tests.support.exploration.null_scenarios import reports_false_tolerance, reports_false_weak_spot
+from tests.support.exploration.search_driver import SearchDriver
+from tests.support.exploration.simulated_services import SimulatedShop, random_shop
 
-Order = Callable[[Shop, Random], Iterator[Faults]]
+Order = Callable[[SimulatedShop, Random], Iterator[FaultSet]]
 
 
-def in_order(shop: Shop, random: Random) -> Iterator[Faults]:
+def in_order(shop: SimulatedShop, random: Random) -> Iterator[FaultSet]:
     """All single faults, then all pairs."""
     for size in (1, 2):
         sets = list(combinations(range(len(shop.faults)), size))
         yield from random.sample(sets, len(sets))
 
 
-def at_random(shop: Shop, random: Random) -> Iterator[Faults]:
+def at_random(shop: SimulatedShop, random: Random) -> Iterator[FaultSet]:
     """One or two faults, for ever."""
     while True:
         yield tuple(sorted(random.sample(range(len(shop.faults)), random.randint(1, 2))))
@@ -53,24 +53,24 @@ def at_random(shop: Shop, random: Random) -> Iterator[Faults]:
 class OneAtATime:
     """One set after another gets all participants, in the same duels, at all endpoints side by side."""
 
-    def __init__(self, shop: Shop, exploration: Exploration, sets: Iterator[Faults], seed: int) -> None:
-        self.found: dict[Faults, float] = {}
+    def __init__(self, shop: SimulatedShop, exploration: Exploration, sets: Iterator[FaultSet], seed: int) -> None:
+        self.found: dict[FaultSet, float] = {}
         self.done = False
-        self._shop, self._sets, self._chance = shop, sets, Chance(seed)
+        self._shop, self._sets, self._chance = shop, sets, SeededRandom(seed)
         self._promise = exploration.error_share
-        self._shares = shares(shop.rates, dict.fromkeys(shop.rates, 1.0), exploration.customers_share)
-        self._table = Table(0, 30_000)
-        self._contests: list[Contest] = []
+        self._shares = allocate_shares(shop.rates, dict.fromkeys(shop.rates, 1.0), exploration.customers_share)
+        self._table = TrialTracker(0, 30_000)
+        self._contests: list[PairedTestRunner] = []
         self._duels = 0
 
-    def hear(self, now_ms: float, node: str, seen: Seen) -> None:
-        for dealt in self._table.hear(now_ms, node, seen):
+    def on_report(self, now_ms: float, node: str, seen: TrialReport) -> None:
+        for dealt in self._table.on_report(now_ms, node, seen):
             dealt.touched = dealt.faults  # so that it gives up as soon where the proxies are not used
         for contest in self._contests:
-            contest.count()
-            if contest.won:
+            contest.observe_complete_blocks()
+            if contest.is_confirmed:
                 self.found.setdefault(contest.faults, now_ms / 1000)
-        self._contests = [one for one in self._contests if not one.lost and one.faults not in self.found]
+        self._contests = [one for one in self._contests if not one.is_abandoned and one.faults not in self.found]
         if not self._contests:
             self._next()
 
@@ -80,21 +80,25 @@ class OneAtATime:
             if len(proxies) == len(faults) and not any(set(known) <= set(faults) for known in self.found):
                 for endpoint in self._shop.rates:
                     self._duels += 1
-                    standing = Standing.begin(endpoint, faults, self._duels, False, None, self._promise)
-                    self._contests.append(Contest(standing, self._chance, 2))
+                    standing = PairedTestState.start(endpoint, faults, self._duels, False, None, self._promise)
+                    self._contests.append(PairedTestRunner(standing, self._chance, 2))
                 return
         self.done = True
 
-    def deal(self, now_ms: float, node: str) -> Deal:
+    def next_assignment(self, now_ms: float, node: str) -> Assignment:
         hands = []
         for contest in self._contests:
-            endpoint = contest.standing.endpoint
+            endpoint = contest.state.endpoint
             share = self._shares[endpoint]
-            tickets = contest.tickets(hand_size(share * self._shop.rates[endpoint]))
+            tickets = contest.issue_trials(trials_per_assignment(share * self._shop.rates[endpoint]))
             for dealt in tickets:
-                dealt.node, dealt.dealt_ms = node, now_ms
-            hands.append(Hand(endpoint, share, tuple(self._table.put(dealt, dealt.faults) for dealt in tickets)))
-        return Deal(tuple(hands))
+                dealt.node, dealt.issued_ms = node, now_ms
+            hands.append(
+                EndpointAssignment(
+                    endpoint, share, tuple(self._table.register(dealt, dealt.faults) for dealt in tickets)
+                )
+            )
+        return Assignment(tuple(hands))
 
 
 class Outcome(NamedTuple):
@@ -110,12 +114,12 @@ class Outcome(NamedTuple):
 
 def searched(order: Order | None, dependencies: int, seed: int, seconds: int) -> Outcome:
     """Without an order, by the search of raftchaos."""
-    shop = drawn_shop(dependencies, seed)
-    truth = drawn_shop(dependencies, seed).weak_spots()
+    shop = random_shop(dependencies, seed)
+    truth = random_shop(dependencies, seed).weak_spots()
     exploration = shop.exploration(customers_share=0.05, failures_at_most=1_000_000)
     simple = order and OneAtATime(shop, exploration, order(shop, Random(seed)), seed)
-    stage = Stage(exploration, shop, seed, search=simple)
-    found: dict[Faults, float] = {}
+    stage = SearchDriver(exploration, shop, seed, search=simple)
+    found: dict[FaultSet, float] = {}
     harmed, ended, began = {0: 0}, inf, time.process_time()
     while stage.now_ms < 1000 * seconds and ended == inf:
         stage.run(5)
@@ -129,11 +133,11 @@ def searched(order: Order | None, dependencies: int, seed: int, seconds: int) ->
         findings = stage.findings()
         found = {spot.faults: spot.after_seconds for spot in findings.weak_spots}
         for cell in findings.cells:
-            if len(cell.faults) == 2 and cell.state not in (State.BROKEN, State.NEVER_TOGETHER):
-                counts.update(pairs=1, held=cell.state is State.HELD)
-                if cell.state is State.HELD and cell.faults in truth:
+            if len(cell.faults) == 2 and cell.state not in (FaultSetState.BROKEN, FaultSetState.NEVER_TOGETHER):
+                counts.update(pairs=1, held=cell.state is FaultSetState.HELD)
+                if cell.state is FaultSetState.HELD and cell.faults in truth:
                     worst = max(shop.share(endpoint, cell.faults, touched=True) for endpoint in shop.uses)
-                    counts.update(unsound=worst > HELD)
+                    counts.update(unsound=worst > MAX_TOLERATED_FAILURE_SHARE)
     for faults in found:
         counts.update(found=1, false=not shop.breaks(faults), loose=any(set(one) < set(faults) for one in truth))
     # a set is not missed if a smaller one was found that fails too seldom to be counted as a weak spot
@@ -180,7 +184,7 @@ def main() -> None:
     if options.errors:
         counts = [
             (errs.__name__, sum(errs(seed, 120) for seed in range(1000, 1000 + options.errors)), options.errors)
-            for errs in (finds_falsely, holds_falsely)
+            for errs in (reports_false_weak_spot, reports_false_tolerance)
         ]
         show(machine(), table(["error", "searches with it", "searches"], counts))
         return

@@ -10,34 +10,47 @@ from collections.abc import Callable
 
 from raftchaos.proxy import kafka_messages as kafka
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.delayline import BufferBudget
 from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.kafka_addresses import KafkaRewriter
-from raftchaos.proxy.kafka_wire import Fields, written
-from raftchaos.proxy.redis_addresses import RedisRewriter
-from raftchaos.proxy.rewriter import Rewriter
-from raftchaos.proxy.stats import Stats
+from raftchaos.proxy.kafka_addresses import KafkaAddressRewriter
+from raftchaos.proxy.kafka_wire import FieldValues, encode_fields
+from raftchaos.proxy.redis_addresses import RedisAddressRewriter
+from raftchaos.proxy.rewriter import AddressRewriter
+from raftchaos.proxy.stats import ProxyCounters
 
 _TIMES = 5000
 _OFFSETS = {"end": 9, "stable": 9, "start": 0}
 
 
-def _of_kafka(api: kafka.Api, version: int, asked: Fields, said: Fields) -> tuple[bytes, bytes]:
+def _of_kafka(api: kafka.Api, version: int, asked: FieldValues, said: FieldValues) -> tuple[bytes, bytes]:
     """A request for one partition, and its answer."""
 
-    def topics(partition: Fields) -> Fields:
+    def topics(partition: FieldValues) -> FieldValues:
         return {"topics": [{"name": b"orders", "id": 7, "partitions": [partition]}], "acks": -1}
 
     head = api.key.to_bytes(2) + version.to_bytes(2) + b"\0\0\0\1\0\4shop\0"
-    body = head + written(api.request, topics(asked), version, True) + b"\1\1" * (api is kafka.FETCH) + b"\0"
-    return len(body).to_bytes(4) + body, kafka.Request(api.key, version, 1, api, True).answer(topics(said))
+    body = (
+        head + encode_fields(api.request_schema, topics(asked), version, True) + b"\1\1" * (api is kafka.FETCH) + b"\0"
+    )
+    return len(body).to_bytes(4) + body, kafka.RequestHeader(api.key, version, 1, api, True).encode_response(
+        topics(said)
+    )
 
 
-EXCHANGES: dict[str, tuple[type[Rewriter], bytes, bytes]] = {
-    "Redis, GET": (RedisRewriter, b"*2\r\n$3\r\nGET\r\n$7\r\ncart:17\r\n", b"$100\r\n%s\r\n" % (b"x" * 100)),
-    "Kafka, Produce of 1 kB": (KafkaRewriter, *_of_kafka(kafka.PRODUCE, 10, {"records": b"x" * 1000}, {"offset": 7})),
-    "Kafka, Fetch of 200 bytes": (KafkaRewriter, *_of_kafka(kafka.FETCH, 16, {}, {**_OFFSETS, "records": bytes(200)})),
-    "Kafka, Fetch of 10 kB": (KafkaRewriter, *_of_kafka(kafka.FETCH, 16, {}, {**_OFFSETS, "records": bytes(10_000)})),
+EXCHANGES: dict[str, tuple[type[AddressRewriter], bytes, bytes]] = {
+    "Redis, GET": (RedisAddressRewriter, b"*2\r\n$3\r\nGET\r\n$7\r\ncart:17\r\n", b"$100\r\n%s\r\n" % (b"x" * 100)),
+    "Kafka, Produce of 1 kB": (
+        KafkaAddressRewriter,
+        *_of_kafka(kafka.PRODUCE, 10, {"records": b"x" * 1000}, {"offset": 7}),
+    ),
+    "Kafka, Fetch of 200 bytes": (
+        KafkaAddressRewriter,
+        *_of_kafka(kafka.FETCH, 16, {}, {**_OFFSETS, "records": bytes(200)}),
+    ),
+    "Kafka, Fetch of 10 kB": (
+        KafkaAddressRewriter,
+        *_of_kafka(kafka.FETCH, 16, {}, {**_OFFSETS, "records": bytes(10_000)}),
+    ),
 }
 
 
@@ -49,13 +62,13 @@ def microseconds(exchange: Callable[[], object]) -> float:
     return round((time.process_time() - began) / _TIMES * 1e6, 1)
 
 
-def cost(kind: type[Rewriter], asked: bytes, said: bytes) -> dict[str, float]:
+def cost(kind: type[AddressRewriter], asked: bytes, said: bytes) -> dict[str, float]:
     """On any proxy, and what `cluster` adds."""
-    engine, rewriter = Engine(Stats(), Budget()), kind(lambda server: server, print)
-    engine.open((), 1.0)
+    engine, rewriter = Engine(ProxyCounters(), BufferBudget()), kind(lambda server: server, print)
+    engine.on_open((), 1.0)
     return {
         "followed_us": microseconds(lambda: (engine.track(UPSTREAM, asked, 1.0), engine.track(DOWNSTREAM, said, 1.01))),
-        "cluster_us": microseconds(lambda: (rewriter.asked(asked), rewriter.said(said))),
+        "cluster_us": microseconds(lambda: (rewriter.on_client_data(asked), rewriter.on_server_data(said))),
     }
 
 

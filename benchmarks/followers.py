@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable, Sequence
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.delayline import BufferBudget
 from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.stats import Stats
+from raftchaos.proxy.stats import ProxyCounters
 
 Exchange = tuple[bytes, bytes]
 ROUNDS, COUNT = 15, 1_000
@@ -55,8 +55,8 @@ CASES: dict[str, tuple[Sequence[Exchange], Callable[[int], Exchange]]] = {
 
 def microseconds(beginning: Sequence[Exchange], exchanges: Sequence[Exchange]) -> float:
     """For each of these exchanges on a new connection."""
-    engine = Engine(Stats(), Budget())
-    engine.open([], 1.0)
+    engine = Engine(ProxyCounters(), BufferBudget())
+    engine.on_open([], 1.0)
     for exchange in beginning:
         for direction, data in enumerate(exchange):
             if data:

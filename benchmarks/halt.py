@@ -31,7 +31,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.report import machine, show, table
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.network import nftables
-from raftchaos.faults.network.rules import TABLE
+from raftchaos.faults.network.rules import TABLE_PREFIX
 from raftchaos.proxy.control import call_all
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
@@ -100,7 +100,12 @@ class Node:
 
     def on(self, *, count: bool = False) -> tuple[int, int, int]:
         """How many of each kind are active; without `count` only whether there is one."""
-        live = (name for table in nftables.tables() if table.startswith(TABLE) for name in nftables.live(table))
+        live = (
+            name
+            for table in nftables.list_tables()
+            if table.startswith(TABLE_PREFIX)
+            for name in nftables.list_live(table)
+        )
         stopped = [psutil.Process(one.pid).status() == psutil.STATUS_STOPPED for one in self._sleepers]
         return sum(1 for _ in live) if count else int(any(True for _ in live)), self._toxics(), sum(stopped)
 
@@ -146,7 +151,7 @@ def _kill_all(node: Node) -> None:
 
 
 def _kill_the_majority(cluster: Cluster, node: Node) -> None:
-    for peer in cluster.running():
+    for peer in cluster.is_valid():
         if peer is not node.peer:
             peer.kill()
 

@@ -30,12 +30,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import psutil
 
 from benchmarks.report import machine, show, table
-from raftchaos.identity.certificates import self_signed
+from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.probes.__main__ import _sealed
-from raftchaos.probes.asking import Allowed, Means
-from raftchaos.probes.broker import Loop
-from raftchaos.probes.serving import question_of, reading
+from raftchaos.probes.__main__ import _enter_sandbox
+from raftchaos.probes.asking import ProbeAccess, ProbePolicy
+from raftchaos.probes.broker import BrokeredEventLoop
+from raftchaos.probes.serving import create_prober, run_probe_once
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 READINGS = 10
@@ -49,14 +49,14 @@ def probes(http: int, https: int, file: str) -> Iterator[ResolvedProbe]:
     yield ResolvedProbe("file", "file", {"path": file}, {"contains": "CERTIFICATE"})
 
 
-async def ask(wanted: list[ResolvedProbe], means: Allowed | Means) -> None:
+async def ask(wanted: list[ResolvedProbe], means: ProbePolicy | ProbeAccess) -> None:
     """Ten readings of the probe whose place comes in a line; tells their median milliseconds."""
-    questions = [question_of(probe, means) for probe in wanted]
+    questions = [create_prober(probe, means) for probe in wanted]
     for line in iter(sys.stdin.readline, ""):
         probe, question, seconds = wanted[int(line)], questions[int(line)], []
         for _ in range(READINGS):
             began = time.perf_counter()
-            result = await reading(probe.name, probe, question)
+            result = await run_probe_once(probe.name, probe, question)
             seconds.append(time.perf_counter() - began)
             assert result.outcome == "ok", result
         print(1000 * statistics.median(seconds), flush=True)
@@ -65,10 +65,10 @@ async def ask(wanted: list[ResolvedProbe], means: Allowed | Means) -> None:
 def work(way: str, words: list[str]) -> None:
     """What one of the two processes does."""
     wanted = list(probes(int(words[0]), int(words[1]), words[2]))
-    means: Allowed | Means = Allowed()
+    means: ProbePolicy | ProbeAccess = ProbePolicy()
     if way == "sealed":
-        _, means = _sealed(socket.socketpair()[0], Allowed(), "load")
-    with asyncio.Runner(loop_factory=Loop) as runner:
+        _, means = _enter_sandbox(socket.socketpair()[0], ProbePolicy(), "load")
+    with asyncio.Runner(loop_factory=BrokeredEventLoop) as runner:
         runner.run(ask(wanted, means))
     os._exit(0)
 
@@ -89,7 +89,7 @@ def measure(rounds: int, folder: Path) -> dict[str, dict[str, float]]:
     """Of each probe the milliseconds of latency and of CPU time, both ways."""
     folder.chmod(0o755)  # probes see what everybody may see
     key, certificate = folder / "key.pem", folder / "certificate.pem"
-    for file, content in zip((key, certificate), self_signed(["localhost"]), strict=True):
+    for file, content in zip((key, certificate), create_server_certificate(["localhost"]), strict=True):
         file.write_bytes(content)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)

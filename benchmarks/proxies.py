@@ -24,8 +24,8 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.files import write_atomically
 from raftchaos.http_client import http_session
-from raftchaos.identity.certificates import self_signed
-from raftchaos.proxy.process import ProxyProcess
+from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.proxy.process import ProxySupervisor
 from raftchaos.subprocesses.launch import free_port
 
 LATENCY, BANDWIDTH = "latency", "bandwidth"
@@ -78,7 +78,7 @@ class Way:
 
 
 class _Ours:
-    def __init__(self, process: ProxyProcess) -> None:
+    def __init__(self, process: ProxySupervisor) -> None:
         self._process, self._clock = process, SystemClock()
 
     async def inject(self, fault: str, amount: float) -> None:
@@ -123,7 +123,7 @@ def _trusting(certificate: str) -> ssl.SSLContext | None:
 async def ours(service: int, certificate: str = "") -> AsyncIterator[Way]:
     """A proxy process of raftchaos; with a certificate it speaks TLS on both sides."""
     with tempfile.TemporaryDirectory() as folder, listen_on("127.0.0.1:0") as sock:
-        process = ProxyProcess(Path(folder) / "proxy.sock", SystemClock())
+        process = ProxySupervisor(Path(folder) / "proxy.sock", SystemClock())
         await process.start()
         try:
             own = sock.getsockname()[1]
@@ -269,7 +269,7 @@ async def encrypted(words: list[str]) -> AsyncIterator[list[Way]]:
     """Ours and HAProxy with TLS on both sides, before a service that `words` start with the file of a certificate."""
     async with contextlib.AsyncExitStack() as stack:
         file = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "tls.pem")
-        write_atomically(Path(file), b"".join(self_signed(["localhost"])))
+        write_atomically(Path(file), b"".join(create_server_certificate(["localhost"])))
         service, _ = await stack.enter_async_context(started([*words, file]))
         found = [await stack.enter_async_context(ours(service, file))]
         if shutil.which("haproxy"):

@@ -21,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import cell, machine, show, spread, table
 from raftchaos.testing.chaos import Chaos
-from raftchaos.testing.shared_peer import joined
+from raftchaos.testing.shared_peer import join_shared_peer
 
 SETTLE = 3.0  # seconds
 
@@ -35,7 +35,7 @@ def cpu(processes: list[psutil.Process]) -> float:
 def measured(folder: Path, seconds: float) -> dict[str, float]:
     """One peer from its start."""
     began = time.perf_counter()
-    with joined(folder) as member, Chaos(member).proxy("idle", "127.0.0.1:9"):
+    with join_shared_peer(folder) as member, Chaos(member).proxy("idle", "127.0.0.1:9"):
         ready = time.perf_counter() - began
         main = next(one for one in psutil.process_iter(["cmdline"]) if member.peer in (one.info["cmdline"] or ()))
         started = cpu([main, *main.children()])

@@ -16,10 +16,10 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, quantiles, show, table
-from raftchaos.telemetry.catalogue import series_most
-from raftchaos.telemetry.counts import Counts
-from raftchaos.telemetry.exposition import Metrics
-from tests.support.fakes.fake_metrics_source import FixedClock, large
+from raftchaos.telemetry.catalogue import max_series
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.exposition import MetricsExporter
+from tests.support.fakes.fake_metrics_source import FixedClock, large_cluster_source
 
 KIB = 1024
 
@@ -32,8 +32,8 @@ def main() -> None:
     parser.add_argument("--running", type=int, default=20)
     parser.add_argument("--rounds", type=int, default=50)
     asked = parser.parse_args()
-    source = large(asked.nodes, asked.tasks, asked.running)
-    metrics = Metrics(source, FixedClock(), Counts())
+    source = large_cluster_source(asked.nodes, asked.tasks, asked.running)
+    metrics = MetricsExporter(source, FixedClock(), PeerCounters())
     seconds = []
     for _ in range(asked.rounds + 1):
         began = time.process_time()
@@ -45,7 +45,7 @@ def main() -> None:
     cpu = quantiles(later, 1)
     figures = {"first_ms": round(first * 1e3, 1), **cpu}
     result = {**vars(asked), "cpu": figures, "series": series, "kib": size, "machine": machine()}
-    bound = series_most(asked.nodes, asked.running, asked.tasks, len(source.figures().links))
+    bound = max_series(asked.nodes, asked.running, asked.tasks, len(source.figures().links))
     row = (asked.nodes, asked.tasks, asked.running, series, bound, size, *figures.values())
     head = ("nodes", "tasks", "running", "series", "bound", "KiB", "first ms", "p50", "p90", "p99", "max")
     show(result, table(head, [row]))

@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.load import cpu
 from benchmarks.report import machine, show, table
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.identity.local import socket_of
+from raftchaos.identity.local import find_socket
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess
 
 COMMITS = 50
@@ -49,7 +49,7 @@ def clusters() -> Iterator[dict[str, Cluster]]:
 def commits(peer: PeerProcess) -> list[float]:
     """Milliseconds of each of many writes through this peer, on one connection."""
     address = f"127.0.0.1:{peer.api}"
-    path = socket_of(address)
+    path = find_socket(address)
     assert path is not None
     found = []
     with contextlib.closing(BlockingConnection(HttpEndpoint(address, unix_socket=path), timeout=10)) as connection:
@@ -64,7 +64,7 @@ def commits(peer: PeerProcess) -> list[float]:
 def failover(cluster: Cluster) -> float:
     """Milliseconds from SIGKILL of the leader to the first write that another peer takes."""
     leader = cluster.leader()
-    other = next(peer for peer in cluster.running() if peer is not leader)
+    other = next(peer for peer in cluster.is_valid() if peer is not leader)
     began = time.perf_counter()
     leader.kill()
     while True:
@@ -86,7 +86,7 @@ def compare(rounds: int) -> dict[str, dict[str, float]]:
         for number in range(rounds):
             order = list(made.items())[:: 1 if number % 2 else -1]  # what one leaves to do must not burden the other
             for way, cluster in order:
-                leader, processes = cluster.leader(), [psutil.Process(peer.pid) for peer in cluster.running()]
+                leader, processes = cluster.leader(), [psutil.Process(peer.pid) for peer in cluster.is_valid()]
                 before = cpu(processes)
                 writes[way] += commits(leader)
                 spent[way] += cpu(processes) - before

@@ -91,7 +91,7 @@ async def go_on(deed: Callable[[int], Coroutine[Any, Any, None]]) -> None:
 
 
 async def attack(port: int, strangers: int, tokens: list[str]) -> None:
-    """Prints an empty line once it is at work, and `ANSWERS` at SIGTERM."""
+    """Prints an empty line once it is at work, and `PAUSED_BY_UNREAD_RESPONSES` at SIGTERM."""
     running = asyncio.current_task()
     assert running is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)

@@ -28,7 +28,7 @@ import psutil
 
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import start_of
+from raftchaos.faults.watching import process_start_time
 from raftchaos.subprocesses.launch import PeerProcess, free_port
 
 FOLDERS = {"disk": None, "memory": "/dev/shm"}
@@ -61,7 +61,7 @@ def fill(data_dir: Path, pid: int, records: int) -> None:
     step = {"do": "proxy.revert", "fault": 0, "socket": str(data_dir / "nobody.sock"), "key": "toxiproxy.other#0@web"}
     with journal.lock(30):
         for number in range(records):
-            journal.record_open(f"toxiproxy.other/{number}", "continuous", [step], f"{pid} {start_of(pid)}")
+            journal.record_open(f"toxiproxy.other/{number}", "continuous", [step], f"{pid} {process_start_time(pid)}")
     journal.close()
 
 
@@ -84,7 +84,7 @@ async def measured(parent: str | None, records: int, changes: int, *, first: boo
     """The times of one peer."""
     with tempfile.TemporaryDirectory(dir=parent, prefix="rc-") as folder:
         peer, port = PeerProcess("bench", Path(folder)), free_port()
-        peer.words += ["--toxiproxy-listen", f"127.0.0.1:{port}"]
+        peer.arguments += ["--toxiproxy-listen", f"127.0.0.1:{port}"]
         await peer.start()
         try:
             await peer.wait_ready()

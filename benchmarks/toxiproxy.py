@@ -26,7 +26,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.subprocesses.launch import Child, PeerProcess, free_port
+from raftchaos.subprocesses.launch import LoggedProcess, PeerProcess, free_port
 
 PROXIES = 150
 _PROXY = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:9"}
@@ -44,7 +44,7 @@ CALLS: dict[str, tuple[str, str, object]] = {
 class Server:
     """One of the two, with what was measured of it."""
 
-    def __init__(self, child: Child, port: int) -> None:
+    def __init__(self, child: LoggedProcess, port: int) -> None:
         self._child, self._connection = child, http.client.HTTPConnection("127.0.0.1", port, timeout=60)
 
     def call(self, method: str, path: str, body: object) -> tuple[float, float]:
@@ -70,7 +70,7 @@ class Server:
                 found = time.perf_counter() - began, _used(self._threads())
                 self.call(*CALLS["delete the proxy"])
                 return found
-        raise TimeoutError(self._child.said())
+        raise TimeoutError(self._child.log_tail())
 
     def _threads(self) -> list[Path]:
         pids, threads = [self._child.pid], list[Path]()
@@ -99,12 +99,12 @@ async def started(name: str, program: str, figures: Figures) -> AsyncIterator[Se
     """A new server that has answered."""
     with tempfile.TemporaryDirectory(prefix="rc-") as folder:
         port = free_port()
-        child = Child(name, [], Path(folder, "log"))
+        child = LoggedProcess(name, [], Path(folder, "log"))
         if name == "raftchaos":
             child = PeerProcess("bench", Path(folder))
-            child.words += ["--toxiproxy-listen", f"127.0.0.1:{port}"]
+            child.arguments += ["--toxiproxy-listen", f"127.0.0.1:{port}"]
         else:  # a child is Python, which becomes the server
-            child.words = ["-S", "-c", f"import os; os.execv({program!r}, ['toxiproxy', '-port', '{port}'])"]
+            child.arguments = ["-S", "-c", f"import os; os.execv({program!r}, ['toxiproxy', '-port', '{port}'])"]
         began = time.perf_counter()
         await child.start()
         try:

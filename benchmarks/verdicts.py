@@ -20,9 +20,9 @@ from numpy.typing import NDArray
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.core.judging.evidence import HICCUP, RISK
-from raftchaos.core.judging.promises import promises
-from raftchaos.core.judging.stretch import Answer
+from raftchaos.core.judging.evidence import ALPHA, DEFAULT_HICCUP_SECONDS
+from raftchaos.core.judging.promises import objectives_for
+from raftchaos.core.judging.stretch import Measurement
 from raftchaos.model.resolved import ResolvedProbe
 
 Array = NDArray[np.float64]
@@ -38,23 +38,23 @@ RNG = np.random.default_rng(7)
 class Broken:
     """What the leader asks about a step with a share of requests (`core/judging/promises.py`)."""
 
-    def __init__(self, hiccup: int = HICCUP) -> None:
+    def __init__(self, hiccup: int = DEFAULT_HICCUP_SECONDS) -> None:
         probe = ResolvedProbe("shop", "traffic", {}, {"errorShareBelow": PROMISE}, hiccup_seconds=hiccup)
-        (self._promise,), self._ms = promises(probe, None, RISK), 0
+        (self._promise,), self._ms = objectives_for(probe, None, ALPHA), 0
 
     def see(self, requests: float, bad: float) -> bool:
         """Whether it is certain after one more second."""
-        self._promise.take(Answer(self._ms, self._ms + 1000, requests, bad))
+        self._promise.observe(Measurement(self._ms, self._ms + 1000, requests, bad))
         self._ms += 1000
-        return bool(self._promise.broken(self._ms, has_ended=False))
+        return bool(self._promise.breach(self._ms, has_ended=False))
 
     def well(self) -> bool:
         """Whether the service counts as healthy."""
-        return bool(self._promise.standing(self._ms).holds)
+        return bool(self._promise.status(self._ms).holds)
 
     def ends(self) -> bool:
         """Whether the step has broken the service, now that it is over."""
-        return bool(self._promise.broken(self._ms, has_ended=True))
+        return bool(self._promise.breach(self._ms, has_ended=True))
 
 
 def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> tuple[Array, Array]:
@@ -149,7 +149,7 @@ def delays(runs: int) -> str:
 def hiccups(runs: int) -> str:
     """What `hiccupSeconds` costs and brings, at 50 requests a second."""
     rows = []
-    for hiccup in (1, 2, 3, HICCUP, 10):
+    for hiccup in (1, 2, 3, DEFAULT_HICCUP_SECONDS, 10):
         made = partial(Broken, hiccup)
         healthy = [ours(*traffic(kind, 50, PROMISE / 2, runs), made) for kind in ("bursts", "outages")]
         sick = [ours(*traffic("constant", 50, times * PROMISE, runs // 10), made) for times in (2, 5, 10, 100)]

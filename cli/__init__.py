@@ -19,13 +19,13 @@ makes them `raftchaos.cli`, so that they are imported, checked and installed wit
 
 import gc
 
-INTERRUPTED = 130
+EXIT_INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells report it as 128 + SIGINT."""
 PEER_VARIABLE = "RAFTCHAOS_PEER"
 """The environment variable that provides the default of `--peer`."""
 
 
-def collect_rarely() -> None:
+def reduce_garbage_collection() -> None:
     """Make the garbage collector run less often. Call this before the imports.
 
     Imports create many objects and no garbage, and scanning those objects slows down a short command.
@@ -35,10 +35,10 @@ def collect_rarely() -> None:
 
 def start() -> int:
     """Run the installed command. Ctrl-C prints no traceback, even while modules are still being imported."""
-    collect_rarely()
+    reduce_garbage_collection()
     try:
-        from raftchaos.cli.main import program
+        from raftchaos.cli.main import run_and_exit
 
-        program()
+        run_and_exit()
     except KeyboardInterrupt:
-        return INTERRUPTED
+        return EXIT_INTERRUPTED

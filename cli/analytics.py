@@ -13,14 +13,14 @@ import click
 from raftchaos.cli.analytics_decompose import decompose
 from raftchaos.cli.analytics_peer import anomalies, health, impact, insights
 from raftchaos.cli.analytics_series import forecast, trend
-from raftchaos.cli.csv_readings import HEADER, Reading, readings
-from raftchaos.cli.files import read_file
-from raftchaos.cli.options import Noun
-from raftchaos.cli.output import stdout
+from raftchaos.cli.csv_readings import HEADER, Reading, parse_readings
+from raftchaos.cli.files import open_input
+from raftchaos.cli.options import CommandGroup
+from raftchaos.cli.output import checked_stdout
 from raftchaos.errors import UsageError
 
 
-@click.group("analytics", cls=Noun)
+@click.group("analytics", cls=CommandGroup)
 def command() -> None:
     """Analyze the traffic and metrics that peers have recorded.
 
@@ -50,15 +50,15 @@ def detect(file: Path, out: Path | None) -> None:
     Example:
       raftchaos analytics detect requests.csv --out scores.csv
     """
-    with read_file(file) as source:
+    with open_input(file) as source:
         if out is None:
-            with stdout() as target:
-                score(readings(source, str(file)), target)
+            with checked_stdout() as target:
+                write_scores(parse_readings(source, str(file)), target)
             return
         temporary_file = out.with_name(f".{out.name}.{os.getpid()}")
         try:
             with open(temporary_file, "w", encoding="utf-8") as target:
-                score(readings(source, str(file)), target)
+                write_scores(parse_readings(source, str(file)), target)
             os.replace(temporary_file, out)
         except OSError as error:
             raise UsageError(f"cannot write {out}: {error.strerror}", hint="name another file with --out") from error
@@ -66,9 +66,9 @@ def detect(file: Path, out: Path | None) -> None:
             temporary_file.unlink(missing_ok=True)
 
 
-def score(rows: Iterator[Reading], target: TextIO) -> None:
+def write_scores(rows: Iterator[Reading], target: TextIO) -> None:
     """Write each row with its anomaly score to `target`, and print the number of alarms on stderr."""
-    from raftchaos.analytics.anomalies.detector import ALARM, Detector
+    from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
 
     detector = Detector()
     alarm_count = 0
@@ -78,6 +78,6 @@ def score(rows: Iterator[Reading], target: TextIO) -> None:
             target.write(f"{HEADER},anomaly_score\n")
         row_count += 1
         anomaly_score = detector.update(row.time, row.value)
-        alarm_count += anomaly_score >= ALARM
+        alarm_count += anomaly_score >= ALARM_SCORE
         target.write(f"{row.text},{anomaly_score:.6f}\n")
-    print(f"{row_count:,} rows, {alarm_count:,} with a score of {ALARM} or more", file=sys.stderr)
+    print(f"{row_count:,} rows, {alarm_count:,} with a score of {ALARM_SCORE} or more", file=sys.stderr)

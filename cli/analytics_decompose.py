@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import ask
-from raftchaos.cli.csv_readings import readings
-from raftchaos.cli.files import read_file
-from raftchaos.cli.moments import moment_of
-from raftchaos.cli.options import client_options, span
-from raftchaos.cli.output import moment, plain, show, table
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.csv_readings import parse_readings
+from raftchaos.cli.files import open_input
+from raftchaos.cli.moments import parse_time_option
+from raftchaos.cli.options import client_options, duration_seconds
+from raftchaos.cli.output import escape, format_utc, show, table
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.analytics import Decomposition
 
-_TABLE_ROWS = 24  # This many rows fit on a screen.
+_MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
 # These are the suffixes that `--period` accepts, with their seconds.
 _PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
 
@@ -30,11 +30,13 @@ _PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
 @click.argument("source", metavar="METRIC|FILE.csv")
 @click.option("--since", metavar="TIME", help="Start here: ISO 8601, or seconds (default for a metric: a week ago).")
 @click.option("--until", metavar="TIME", help="Only readings before this time.")
-@click.option("--step", type=span, metavar="SPAN", help="Time per reading, such as 5m (default: from the data).")
+@click.option(
+    "--step", type=duration_seconds, metavar="SPAN", help="Time per reading, such as 5m (default: from the data)."
+)
 @click.option(
     "--period",
     "periods",
-    type=span,
+    type=duration_seconds,
     multiple=True,
     metavar="SPAN",
     help="Length of a season, such as 24h; repeatable (default: detected).",
@@ -61,8 +63,8 @@ def decompose(
       raftchaos analytics decompose latency_p95
       raftchaos analytics decompose requests.csv --period 24h --period 7d --out components.csv
     """
-    start = moment_of(since, "--since")
-    end = moment_of(until, "--until")
+    start = parse_time_option(since, "--since")
+    end = parse_time_option(until, "--until")
     if step is not None and (step < 1 or step % 1):
         raise UsageError("--step must be a whole number of seconds, at least 1")
     data: object
@@ -71,12 +73,12 @@ def decompose(
         data = {"decomposition": result}
     else:
         step_seconds = None if step is None else int(step)
-        response = ask(peers, lambda client: client.decompose(source, start, end, step_seconds, periods))
+        response = call_peer(peers, lambda client: client.decompose(source, start, end, step_seconds, periods))
         result = response.decomposition
         data = response
     if out is not None:
         _write_csv(result, out)
-    _show(output, data, result)
+    _show_decomposition(output, data, result)
 
 
 def _decompose_file(
@@ -86,8 +88,8 @@ def _decompose_file(
 
     start = -math.inf if start is None else start
     end = math.inf if end is None else end
-    with read_file(file) as stream:
-        in_range = ((row.time, row.value) for row in readings(stream, str(file)) if start <= row.time < end)
+    with open_input(file) as stream:
+        in_range = ((row.time, row.value) for row in parse_readings(stream, str(file)) if start <= row.time < end)
         rows = list(itertools.islice(in_range, imputation.MAX_STEPS + 1))
     if len(rows) > imputation.MAX_STEPS:
         raise UsageError(
@@ -98,14 +100,14 @@ def _decompose_file(
     return results.to_decomposition(file.name, decomposed)
 
 
-def _show(output: str, data: object, result: Decomposition) -> None:
+def _show_decomposition(output: str, data: object, result: Decomposition) -> None:
     columns = _column_names(result)
     rows = table("time", *columns, right=columns)
-    steps = list(_steps(result))
-    for timestamp, values in steps[-_TABLE_ROWS:]:
-        rows.add_row(moment(timestamp), *("" if value is None else f"{value:.5g}" for value in values))
+    steps = list(_decomposition_steps(result))
+    for timestamp, values in steps[-_MAX_DECOMPOSITION_ROWS:]:
+        rows.add_row(format_utc(timestamp), *("" if value is None else f"{value:.5g}" for value in values))
     summary = [
-        f"The trend went from {result.trend[0]:.5g} to {result.trend[-1]:.5g} since {moment(result.start)}.",
+        f"The trend went from {result.trend[0]:.5g} to {result.trend[-1]:.5g} since {format_utc(result.start)}.",
         *(
             f"The season of {_period_name(season.period_seconds)} ranges from {min(season.values):+.5g} to "
             f"{max(season.values):+.5g}; its strength is {season.strength:.2f} of 1."
@@ -113,14 +115,16 @@ def _show(output: str, data: object, result: Decomposition) -> None:
         ),
         *result.notes,
     ]
-    if len(steps) > _TABLE_ROWS:
-        summary.append(f"These are the last {_TABLE_ROWS} of {len(steps):,} steps. Use --out or -o json for all.")
-    show(output, data, rows, *map(plain, summary))
+    if len(steps) > _MAX_DECOMPOSITION_ROWS:
+        summary.append(
+            f"These are the last {_MAX_DECOMPOSITION_ROWS} of {len(steps):,} steps. Use --out or -o json for all."
+        )
+    show(output, data, rows, *map(escape, summary))
 
 
 def _write_csv(result: Decomposition, file: Path) -> None:
     lines = [",".join(("timestamp", *_column_names(result)))]
-    for timestamp, values in _steps(result):
+    for timestamp, values in _decomposition_steps(result):
         lines.append(",".join((f"{timestamp:.15g}", *("" if value is None else repr(value) for value in values))))
     try:
         file.write_text("\n".join(lines) + "\n", encoding="utf-8")
@@ -133,7 +137,7 @@ def _column_names(result: Decomposition) -> tuple[str, ...]:
     return ("observed", "trend", *seasons, "remainder")
 
 
-def _steps(result: Decomposition) -> Iterator[tuple[float, tuple[float | None, ...]]]:
+def _decomposition_steps(result: Decomposition) -> Iterator[tuple[float, tuple[float | None, ...]]]:
     """Yield the time of each step, and its values in the order of `_column_names`."""
     columns = (result.observed, result.trend, *(season.values for season in result.seasons), result.remainder)
     for index, values in enumerate(zip(*columns, strict=True)):

@@ -7,27 +7,27 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import ask
-from raftchaos.cli.names import TASKS, by_id
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.names import complete_task, with_task_id
 from raftchaos.cli.options import client_options
-from raftchaos.cli.output import moment, plain, show, table
+from raftchaos.cli.output import escape, format_utc, show, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.output import TableContent
-    from raftchaos.model.api.analytics import Anomalies, Anomaly, HealthScore, Impact, Recorded
+    from raftchaos.model.api.analytics import AnalyticsResponse, Anomalies, Anomaly, HealthScore, Impact
 
-HOURS = click.option(
+HOURS_OPTION = click.option(
     "--hours", type=click.FloatRange(0.02, 720), default=1.0, show_default=True, help="How far to look back."
 )
-_UNKNOWN = {"latency": "latency (needs requests older than 5 minutes)"}
+_MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
 """Labels for components of the health score that have no data, where the name alone would not explain why."""
-_LOOKED_AT = 130.0
+_FIRST_ANALYSIS_SECONDS = 130.0
 """The recording time after which at least one full minute has been analyzed."""
 _MAX_INSIGHT_ROWS = 50
 
 
 @click.command("anomalies")
-@HOURS
+@HOURS_OPTION
 @client_options
 def anomalies(hours: float, peers: str, output: str) -> None:
     """Show the anomalies at a peer: those that no fault explains first, then the worst first.
@@ -36,33 +36,33 @@ def anomalies(hours: float, peers: str, output: str) -> None:
     Example:
       raftchaos analytics anomalies --hours 24 --peer 127.0.0.1:7482
     """
-    response = ask(peers, lambda client: client.anomalies(time.time() - hours * 3600))
+    response = call_peer(peers, lambda client: client.anomalies(time.time() - hours * 3600))
     rows = table("id", "type", "metric", "node", "severity", "expected", "since", "until", "explained by")
     for anomaly in response.anomalies:
         expected = "yes" if anomaly.expected else "[red]no[/]"
-        until = moment(anomaly.closed_at) if anomaly.closed_at else "open"
-        causes = plain(", ".join(dict.fromkeys(run.partition("/")[0] for run in anomaly.explained_by)))
-        node = plain(anomaly.node)
+        until = format_utc(anomaly.closed_at) if anomaly.closed_at else "open"
+        causes = escape(", ".join(dict.fromkeys(run.partition("/")[0] for run in anomaly.explained_by)))
+        node = escape(anomaly.node)
         severity = f"{anomaly.severity:.2f}"
         rows.add_row(
             anomaly.id,
             anomaly.type,
-            _where(anomaly),
+            _affected_metrics(anomaly),
             node,
             severity,
             expected,
-            moment(anomaly.opened_at),
+            format_utc(anomaly.opened_at),
             until,
             causes,
         )
-    _show_or_say(output, response, rows, _nothing_unusual(response, hours))
+    _show_table_or_message(output, response, rows, _no_anomalies_message(response, hours))
 
 
-def _nothing_unusual(response: Anomalies, hours: float) -> str:
+def _no_anomalies_message(response: Anomalies, hours: float) -> str:
     """Return the message for an empty list of anomalies, limited to the period that was really recorded."""
     if response.recorded_since is not None:
         seconds = max(0.0, response.now_ms / 1000 - response.recorded_since)
-        if seconds < _LOOKED_AT:
+        if seconds < _FIRST_ANALYSIS_SECONDS:
             return (
                 f"no anomalies yet, but only {seconds:.0f} s are recorded: each minute is analyzed once it is complete"
             )
@@ -80,20 +80,20 @@ def insights(peers: str, output: str) -> None:
     Example:
       raftchaos analytics insights
     """
-    response = ask(peers, lambda client: client.insights())
+    response = call_peer(peers, lambda client: client.insights())
     rows = table("node", "metric", "for", "predicted", "95 %", "actual", "error", "recommendation")
     for insight in response.insights[:_MAX_INSIGHT_ROWS]:
         rows.add_row(
-            plain(response.node),
-            plain(insight.metric),
-            moment(insight.due_at),
+            escape(response.node),
+            escape(insight.metric),
+            format_utc(insight.due_at),
             f"{insight.predicted:.4g}",
             f"{insight.low:.4g} to {insight.high:.4g}",
             "" if insight.actual is None else f"{insight.actual:.4g}",
             "" if insight.error_ratio is None else f"{insight.error_ratio:.2f}",
-            plain(insight.recommendation),
+            escape(insight.recommendation),
         )
-    _show_or_say(output, response, rows, "no predictions yet: they need half an hour of recording")
+    _show_table_or_message(output, response, rows, "no predictions yet: they need half an hour of recording")
 
 
 @click.command("health")
@@ -105,21 +105,21 @@ def health(peers: str, output: str) -> None:
     Example:
       raftchaos analytics health
     """
-    response = ask(peers, lambda client: client.health())
+    response = call_peer(peers, lambda client: client.health())
     rows = table("component", "measured", "points", "weight", "impact")
     if health_score := response.health:
         for factor in health_score.factors:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
-        unknown = ", ".join(_UNKNOWN.get(name, name) for name in health_score.unknown)
-        rows.title = f"{plain(health_score.target)}: {health_words(health_score)}" + (
+        unknown = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unknown)
+        rows.title = f"{escape(health_score.target)}: {format_health(health_score)}" + (
             f"; no data: {unknown}" if unknown else ""
         )
-    _show_or_say(output, response, rows, "no health score yet: nothing is recorded")
+    _show_table_or_message(output, response, rows, "no health score yet: nothing is recorded")
 
 
-def health_words(health_score: HealthScore) -> str:
+def format_health(health_score: HealthScore) -> str:
     """Format a health score. If no request is being answered, add how long that has lasted."""
     if health_score.score is None:
         return "unknown, because no request came through its proxies"
@@ -132,7 +132,7 @@ def health_words(health_score: HealthScore) -> str:
 
 
 @click.command("impact")
-@click.argument("task", shell_complete=TASKS)
+@click.argument("task", shell_complete=complete_task)
 @client_options
 def impact(task: str, peers: str, output: str) -> None:
     """Show what a task did to latency and errors, as a peer recorded it.
@@ -141,15 +141,17 @@ def impact(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos analytics impact checkout-latency-1a2b3c4d
     """
-    response = ask(peers, lambda client: by_id(client, task, client.impact))
+    response = call_peer(peers, lambda client: with_task_id(client, task, client.impact))
     rows = table("metric", "during the task", "afterwards")
     for metric_impact in response.impact:
-        rows.add_row(plain(metric_impact.metric), plain(metric_impact.sentence), plain(lasting_words(metric_impact)))
+        rows.add_row(
+            escape(metric_impact.metric), escape(metric_impact.sentence), escape(format_lasting_effect(metric_impact))
+        )
     empty_message = "no requests were recorded during the task, or none before it without a fault"
-    _show_or_say(output, response, rows, empty_message)
+    _show_table_or_message(output, response, rows, empty_message)
 
 
-def lasting_words(metric_impact: Impact) -> str:
+def format_lasting_effect(metric_impact: Impact) -> str:
     """Format the effect that remained after a task, with its confidence interval.
 
     The interval usually contains 0, so the number alone would suggest an effect that is not there.
@@ -164,10 +166,10 @@ def lasting_words(metric_impact: Impact) -> str:
     return f"{estimate} (95 % {low:.3g} to {high:.3g})"
 
 
-def _show_or_say(output: str, response: Recorded, rows: TableContent, empty_message: str) -> None:
+def _show_table_or_message(output: str, response: AnalyticsResponse, rows: TableContent, empty_message: str) -> None:
     """Show the table, or `empty_message` if it has no rows."""
-    show(output, response, rows if rows.row_count else f"{plain(response.node)}: {empty_message}")
+    show(output, response, rows if rows.row_count else f"{escape(response.node)}: {empty_message}")
 
 
-def _where(anomaly: Anomaly) -> str:
-    return plain(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)
+def _affected_metrics(anomaly: Anomaly) -> str:
+    return escape(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import click
 
 from raftchaos import limits
-from raftchaos.cli.connection import ask
-from raftchaos.cli.options import Noun, client_options
-from raftchaos.cli.output import moment, plain, show, table, value_words
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.output import escape, format_utc, format_value, show, table
 
-_FIELDS_SHOWN = 100
+_MAX_COMMAND_CHARACTERS = 100
 
 
-@click.group("audit", cls=Noun)
+@click.group("audit", cls=CommandGroup)
 def command() -> None:
     """Show the audit trail of a peer.
 
@@ -25,8 +25,8 @@ def command() -> None:
 @command.command("show")
 @click.option(
     "--limit",
-    type=click.IntRange(1, limits.PAGE),
-    default=limits.PAGE_DEFAULT,
+    type=click.IntRange(1, limits.MAX_PAGE_SIZE),
+    default=limits.DEFAULT_PAGE_SIZE,
     show_default=True,
     help="Maximum number of audit records.",
 )
@@ -41,7 +41,7 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
     Example:
       raftchaos audit show --after 1200
     """
-    trail = ask(peers, lambda client: client.audit(limit=limit, after=after))
+    trail = call_peer(peers, lambda client: client.audit(limit=limit, after=after))
     rows = table("index", "when", "who", "from", "command", "outcome", right=["index"], no_wrap=["when"])
     for line in trail.lines:
         if line.by is None or line.outcome is None:
@@ -50,17 +50,17 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
             continue
         caller = line.by
         outcome = line.outcome
-        command_text = f"{line.kind} {value_words(line.fields)}"
-        timestamp = moment(line.wall_ms / 1000)
+        command_text = f"{line.kind} {format_value(line.fields)}"
+        timestamp = format_utc(line.wall_ms / 1000)
         outcome_text = outcome.code if outcome.code == "ok" else f"{outcome.code}: {outcome.error}"
         caller_text = f"{caller.name} ({caller.role})"
         origin = " ".join(part for part in (caller.address, caller.way) if part)
         rows.add_row(
             str(line.index),
             timestamp,
-            plain(caller_text),
-            plain(origin),
-            plain(command_text[:_FIELDS_SHOWN]),
-            plain(outcome_text),
+            escape(caller_text),
+            escape(origin),
+            escape(command_text[:_MAX_COMMAND_CHARACTERS]),
+            escape(outcome_text),
         )
     show(output, trail, rows)

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 
 
 @click.command("backup")
@@ -24,7 +24,7 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
     Example:
       raftchaos backup cluster.backup --strong
     """
-    data = ask(peers, lambda client: client.backup(strong=strong))
+    data = call_peer(peers, lambda client: client.backup(strong=strong))
 
     from raftchaos.peer.disaster import write_backup
 
@@ -41,5 +41,5 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
     show(
         output,
         summary,
-        f"saved the state of {plain(backup.peer)} at index {backup.index} to {plain(file)}: {len(data)} bytes",
+        f"saved the state of {escape(backup.peer)} at index {backup.index} to {escape(file)}: {len(data)} bytes",
     )

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.cli.connection import ask
-from raftchaos.cli.options import Noun, client_options
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.output import escape, show
 
 
-@click.group("ca", cls=Noun)
+@click.group("ca", cls=CommandGroup)
 def command() -> None:
     """Show and replace the certificate authority (CA) of the cluster.
 
@@ -29,12 +29,12 @@ def show_authority(pem: bool, peers: str, output: str) -> None:
     Example:
       raftchaos ca show --pem > ca.pem
     """
-    response = ask(peers, lambda client: client.authority())
+    response = call_peer(peers, lambda client: client.authority())
     if pem:
         click.echo("".join(authority.certificate for authority in response.authorities), nl=False)
         return
     lines = [f"{authority.fingerprint}{'  signs' if authority.signs else ''}" for authority in response.authorities]
-    lines += [f"[yellow]{plain(name)}[/] {plain(reason)}" for name, reason in response.behind.items()]
+    lines += [f"[yellow]{escape(name)}[/] {escape(reason)}" for name, reason in response.behind.items()]
     show(output, response, *(lines or ["this cluster has no CA of its own"]))
 
 
@@ -50,9 +50,9 @@ def rotate(peers: str, output: str) -> None:
     Example:
       raftchaos ca rotate
     """
-    new_authority = ask(peers, lambda client: client.rotate_authority())
+    new_authority = call_peer(peers, lambda client: client.rotate_authority())
     show(
         output,
         new_authority,
-        f"the CA {plain(new_authority.fingerprint)} takes over; `raftchaos ca show` shows the progress",
+        f"the CA {escape(new_authority.fingerprint)} takes over; `raftchaos ca show` shows the progress",
     )

@@ -15,20 +15,20 @@ import click
 
 from raftchaos.address import DEFAULT_API
 from raftchaos.cli import PEER_VARIABLE
-from raftchaos.cli.output import ASKED, command_with_peer, leading, typed_command
+from raftchaos.cli.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
 from raftchaos.errors import START_A_PEER, RaftchaosError
 from raftchaos.hints import Hint, InspectWith, RunCommand
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
 
-_OF_INIT = "chaos/peer.yaml"
+_DEFAULT_PEER_CONFIG = "chaos/peer.yaml"
 """The peer configuration that `raftchaos init` writes by default."""
 
 T = TypeVar("T")
 
 
-def ask(
+def call_peer(
     peers: str,
     request: Callable[[Client], Coroutine[Any, Any, T]],
     *,
@@ -52,7 +52,7 @@ def ask(
     peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
     if context is not None and peers != (os.environ.get(PEER_VARIABLE) or DEFAULT_API):
-        context.meta[ASKED] = peers
+        context.meta[PEERS_META_KEY] = peers
 
     async def run_request() -> T:
         # An event loop that has any signal handler is woken by every signal. Without one, a Ctrl-C that arrives just
@@ -78,18 +78,22 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
     hint = error.hint
     if local_peer := error.details.get("meant"):
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
-    if hint == START_A_PEER and os.path.isfile(_OF_INIT):  # Without its configuration a peer has no proxies.
-        return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_OF_INIT}")
-    if ASKED not in context.meta:
+    if hint == START_A_PEER and os.path.isfile(
+        _DEFAULT_PEER_CONFIG
+    ):  # Without its configuration a peer has no proxies.
+        return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
+    if PEERS_META_KEY not in context.meta:
         return hint
     root = context.find_root().command
     match hint:
         case str():
-            return leading(hint)
+            return add_peer_option(hint)
         case RunCommand():
-            return RunCommand(leading(hint.purpose), command_with_peer(root, hint.command, context.meta[ASKED]))
+            return RunCommand(
+                add_peer_option(hint.purpose), command_with_peer(root, hint.command, context.meta[PEERS_META_KEY])
+            )
         case InspectWith():
-            return replace(hint, command=command_with_peer(root, hint.command, context.meta[ASKED]))
+            return replace(hint, command=command_with_peer(root, hint.command, context.meta[PEERS_META_KEY]))
         case _:
             return hint
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.address import is_loopback, parse_address
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
 from raftchaos.cli.output import emit
 from raftchaos.errors import UsageError
@@ -53,14 +53,14 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
         async with server.serving(host, port):
             link = server.link()
             emit(f"the console, as {session.name} ({session.role}), until Ctrl-C:\n  {link}")
-            with contextlib.nullcontext() if no_browser else _opened(link):
+            with contextlib.nullcontext() if no_browser else _open_in_browser(link):
                 await asyncio.Event().wait()
 
-    ask(peers, serve, warn_if_stale=False)
+    call_peer(peers, serve, warn_if_stale=False)
 
 
 @contextlib.contextmanager
-def _opened(link: str) -> Iterator[None]:
+def _open_in_browser(link: str) -> Iterator[None]:
     """Open `link` in the desktop's browser, if there is one, through a file that exists during the block.
 
     The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given

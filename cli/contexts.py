@@ -12,8 +12,8 @@ from msgspec.structs import asdict
 
 from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
 from raftchaos.cli import PEER_VARIABLE
-from raftchaos.errors import DataCorrupt, MachineUnusable, Unreachable, UsageError
-from raftchaos.files import absolute, write_atomically
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
+from raftchaos.files import absolute_path, write_atomically
 
 if TYPE_CHECKING:
     from raftchaos.client import Credentials
@@ -37,7 +37,7 @@ class Login(Struct, frozen=True):
 
 def contexts_file() -> Path:
     """Return the path of the file of logins. Raises `HostEnvironmentError` if the user has no home directory."""
-    return absolute(os.environ.get("XDG_CONFIG_HOME") or "~/.config") / "raftchaos" / "contexts.json"
+    return absolute_path(os.environ.get("XDG_CONFIG_HOME") or "~/.config") / "raftchaos" / "contexts.json"
 
 
 def read_contexts() -> dict[str, Login]:
@@ -47,15 +47,15 @@ def read_contexts() -> dict[str, Login]:
         HostEnvironmentError: Other users can read the file.
         DataCorrupt: The file cannot be parsed.
     """
-    from raftchaos.identity.private import check_private
+    from raftchaos.identity.private import check_private_file
 
     try:
         file = contexts_file()
         if not file.exists():
             return {}
-    except (MachineUnusable, PermissionError):
+    except (HostEnvironmentError, PermissionError):
         return {}  # A user without a home directory cannot have stored any login.
-    check_private(file)
+    check_private_file(file)
     try:
         data: dict[str, Any] = json.loads(file.read_text())
         return {name: Login(**fields) for name, fields in data.items()}
@@ -72,7 +72,7 @@ def write_context(name: str, login: Login) -> None:
     write_atomically(file, text.encode())
 
 
-def addresses(peers: str) -> list[str]:
+def require_addresses(peers: str) -> list[str]:
     """Parse `HOST:PORT[,…]` into a list of addresses. Raises `UsageError` if there is none."""
     parsed = parse_peers(peers)
     if not parsed:
@@ -95,17 +95,17 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
             command such as `halt` is meant for the local one.
     """
     from raftchaos.client import Credentials
-    from raftchaos.identity.local import socket_of, was_killed
-    from raftchaos.identity.private import check_private
+    from raftchaos.identity.local import find_socket, was_killed
+    from raftchaos.identity.private import check_private_file
 
-    peers = addresses(peer_option)
+    peers = require_addresses(peer_option)
     may_fall_back = allow_fallback and peer_option == DEFAULT_API
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
         return peers, Credentials.of(token, login.authorities if login is not None and "@" not in token else "")
-    if login is None and may_fall_back and logins and socket_of(peers[0]) is None:
+    if login is None and may_fall_back and logins and find_socket(peers[0]) is None:
         login = next(iter(logins.values()))
         if was_killed(peers[0]):
             raise Unreachable(
@@ -117,5 +117,5 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
         return peers, Credentials(insecure=True) if peer_option.startswith(INSECURE) else None
     certificate = Path(login.certificate) if login.certificate else None
     if certificate is not None:
-        check_private(certificate)
+        check_private_file(certificate)
     return peers, Credentials(login.token, authorities=login.authorities, certificate=certificate)

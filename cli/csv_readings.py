@@ -7,12 +7,12 @@ import math
 from collections.abc import Iterator
 from typing import BinaryIO, NamedTuple
 
-from raftchaos.cli.moments import read_time
+from raftchaos.cli.moments import parse_timestamp
 from raftchaos.errors import UsageError
 
 HEADER = "timestamp,value"
-_LINE = 4096  # A longer line is not a valid row, and a file without line breaks must not exhaust the memory.
-_EXCERPT = 60  # An error message quotes this much of an invalid line.
+_MAX_LINE_BYTES = 4096  # A longer line is not a valid row, and a file without line breaks must not exhaust the memory.
+_EXCERPT_CHARACTERS = 60  # An error message quotes this much of an invalid line.
 
 
 class Reading(NamedTuple):
@@ -23,9 +23,9 @@ class Reading(NamedTuple):
     value: float
 
 
-def readings(source: BinaryIO, name: str) -> Iterator[Reading]:
+def parse_readings(source: BinaryIO, name: str) -> Iterator[Reading]:
     """Yield the rows of a CSV file one at a time. Raises `UsageError` with the number of an invalid line."""
-    for line_number, line in enumerate(iter(lambda: source.readline(_LINE), b""), 1):
+    for line_number, line in enumerate(iter(lambda: source.readline(_MAX_LINE_BYTES), b""), 1):
         try:
             text = line.decode("utf-8-sig").strip()
             if line_number == 1:
@@ -33,10 +33,10 @@ def readings(source: BinaryIO, name: str) -> Iterator[Reading]:
                     raise ValueError
             elif text:
                 timestamp, value = _fields(text)
-                yield Reading(text, read_time(timestamp), float(value or math.nan))
+                yield Reading(text, parse_timestamp(timestamp), float(value or math.nan))
         except (ValueError, OverflowError, csv.Error):
             expected = f"the header `{HEADER}`" if line_number == 1 else "a time (ISO 8601, or seconds) and a number"
-            excerpt = line.decode("utf-8-sig", errors="replace").strip()[:_EXCERPT]
+            excerpt = line.decode("utf-8-sig", errors="replace").strip()[:_EXCERPT_CHARACTERS]
             raise UsageError(f"{name}:{line_number}: found {excerpt!r}, expected {expected}") from None
 
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.options import Noun, output_option
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.options import CommandGroup, output_option
+from raftchaos.cli.output import escape, show
 
 
-@click.group("dashboards", cls=Noun)
+@click.group("dashboards", cls=CommandGroup)
 def command() -> None:
     """Export Grafana dashboards and Prometheus rules."""
 
@@ -26,7 +26,7 @@ def export_command(folder: Path, runbooks: str | None, output: str) -> None:
     Example:
       raftchaos dashboards export /etc/raftchaos/monitoring
     """
-    from raftchaos.dashboards.export import RUNBOOKS, export
+    from raftchaos.dashboards.export import DEFAULT_RUNBOOKS_URL, export
 
-    paths = [str(file) for file in export(folder, RUNBOOKS if runbooks is None else runbooks)]
-    show(output, {"files": paths}, "\n".join(map(plain, paths)))
+    paths = [str(file) for file in export(folder, DEFAULT_RUNBOOKS_URL if runbooks is None else runbooks)]
+    show(output, {"files": paths}, "\n".join(map(escape, paths)))

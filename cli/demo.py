@@ -13,14 +13,14 @@ from raftchaos.address import DEFAULT_API, is_loopback, parse_address
 from raftchaos.cli import PEER_VARIABLE
 from raftchaos.cli.display import task_display
 from raftchaos.cli.options import output_option
-from raftchaos.cli.output import plain, say, show, word
-from raftchaos.cli.task_view import times_part
+from raftchaos.cli.output import colorize, escape, print_note, show
+from raftchaos.cli.task_view import latency_part
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.demo.demonstration import Outcome
+    from raftchaos.demo.demonstration import DemoOutcome
     from raftchaos.model.api.tasks import TaskView
 
 
@@ -57,23 +57,23 @@ def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
       raftchaos demo --shop 9000
     """
     if port is not None:
-        _keep_shop(port, listen, fixed)
+        _serve_shop(port, listen, fixed)
         return 0
     if fixed:
         raise UsageError("found --fixed without --shop", hint="for example `raftchaos demo --shop 9000 --fixed`")
-    outcome = played()
+    outcome = run_demo()
     show(output, outcome, *outcome_parts(outcome))
     return outcome.exit_code
 
 
-def _keep_shop(port: int, listen: str, fixed: bool) -> None:
+def _serve_shop(port: int, listen: str, fixed: bool) -> None:
     """Run the demo shop and its peer until a signal arrives."""
     import asyncio
     import contextlib
 
-    from raftchaos.demo.open_shop import DEPENDENCIES, ENTRY, open_shop, stay
+    from raftchaos.demo.open_shop import DEPENDENCIES, ENTRY_PROXY, open_shop, watch_peer
 
-    _check_free(listen)
+    _check_address_is_free(listen)
 
     async def serve() -> None:
         loop = asyncio.get_running_loop()
@@ -83,16 +83,16 @@ def _keep_shop(port: int, listen: str, fixed: bool) -> None:
             # A second signal must not interrupt the cleanup.
             loop.add_signal_handler(signal_number, lambda: task.cancelling() or task.cancel())
         async with open_shop(port, listen, fixed=fixed) as peer:
-            say(f"the shop is open: http://127.0.0.1:{port}/checkout")
-            say(f"its peer at {listen} has the proxies {ENTRY} (the entry), {', '.join(DEPENDENCIES)}")
-            say("continue in another terminal; Ctrl-C stops everything")
-            await stay(peer)
+            print_note(f"the shop is open: http://127.0.0.1:{port}/checkout")
+            print_note(f"its peer at {listen} has the proxies {ENTRY_PROXY} (the entry), {', '.join(DEPENDENCIES)}")
+            print_note("continue in another terminal; Ctrl-C stops everything")
+            await watch_peer(peer)
 
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(serve())
 
 
-def _check_free(listen: str) -> None:
+def _check_address_is_free(listen: str) -> None:
     """Raise `UsageError` unless the shop's peer can listen at this address.
 
     The shop's proxies must never be added to another peer that already listens there.
@@ -111,7 +111,7 @@ def _check_free(listen: str) -> None:
         ) from None
 
 
-def played() -> Outcome:
+def run_demo() -> DemoOutcome:
     """Run the demonstration with its progress on stderr, and stop all its processes however it ends."""
     import asyncio
 
@@ -121,10 +121,10 @@ def played() -> Outcome:
     started_at = time.monotonic()
     with task_display() as display:
         demonstration = Demonstration(
-            lambda text: say(f"{time.monotonic() - started_at:5.1f} s  {text}"), display.update
+            lambda text: print_note(f"{time.monotonic() - started_at:5.1f} s  {text}"), display.update
         )
 
-        async def run_until_signal() -> Outcome:
+        async def run_until_signal() -> DemoOutcome:
             loop = asyncio.get_running_loop()
             task = asyncio.current_task()
             assert task is not None
@@ -141,13 +141,13 @@ def played() -> Outcome:
                 kill_marked(demonstration.family)
 
 
-def outcome_parts(outcome: Outcome) -> list[RenderableType]:
+def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
     """Return the lines and tables that summarize the demonstration."""
     failover = outcome.failover
     service = outcome.task.service
     failover_lines = [
-        f"The leader, {plain(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
-        f"{plain(failover.leader)} took over, and {plain(failover.killed)} "
+        f"The leader, {escape(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
+        f"{escape(failover.leader)} took over, and {escape(failover.killed)} "
         f"was back after {failover.restarted_seconds:.1f} s."
     ]
     if failover.fault_off_seconds is not None:
@@ -156,16 +156,16 @@ def outcome_parts(outcome: Outcome) -> list[RenderableType]:
         )
     cleanup = "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
     return [
-        _verdict("The shop that needs payments", outcome.first_task),
-        _verdict("The shop that charges later, in the same experiment", outcome.task),
-        *times_part(service.probes if service else ()),
+        _format_verdict("The shop that needs payments", outcome.first_task),
+        _format_verdict("The shop that charges later, in the same experiment", outcome.task),
+        *latency_part(service.probes if service else ()),
         *failover_lines,
         f"{cleanup} {outcome.seconds:.0f} s in all.",
-        *(f"[red]not as expected:[/] {plain(problem)}" for problem in outcome.problems),
+        *(f"[red]not as expected:[/] {escape(problem)}" for problem in outcome.problems),
     ]
 
 
-def _verdict(shop: str, task: TaskView) -> str:
-    from raftchaos.model.explained import verdict_words
+def _format_verdict(shop: str, task: TaskView) -> str:
+    from raftchaos.model.explained import explain_verdict
 
-    return f"\n[bold]{shop}[/]\n{word(task.verdict)}: {plain(verdict_words(task))}\n"
+    return f"\n[bold]{shop}[/]\n{colorize(task.verdict)}: {escape(explain_verdict(task))}\n"

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from raftchaos.address import DEFAULT_API, INSECURE
-from raftchaos.cli.contexts import addresses, credentials_for
+from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options
-from raftchaos.cli.output import plain, show, table, word
+from raftchaos.cli.output import colorize, escape, show, table
 from raftchaos.config import peer_settings, read_config
-from raftchaos.errors import MachineUnusable, RaftchaosError, Unreachable
-from raftchaos.identity.local import socket_of
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
+from raftchaos.identity.local import find_socket
 
 if TYPE_CHECKING:
     from raftchaos.first_steps.machine import Check
 
-_PATIENCE: Final = 2.0
-_ASKING: Final = ("commands that contact it",)
+_PEER_TIMEOUT_SECONDS: Final = 2.0
+_AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
 """The features that fail when a peer cannot be called."""
 
 
@@ -53,7 +53,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
         settings = peer_settings({}, config_values)
         disk_check = check_disk(settings.data_dir)
         data_dir_exists = os.path.isdir(settings.data_dir)
-    except MachineUnusable as error:  # The user has no home directory, as in many containers.
+    except HostEnvironmentError as error:  # The user has no home directory, as in many containers.
         settings = peer_settings({"data-dir": "."}, config_values)
         disk_check = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
         data_dir_exists = False
@@ -62,9 +62,9 @@ def command(config: Path | None, peers: str, output: str) -> int:
         "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     )
     scheme = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
-    peer_addresses = [scheme + address for address in (addresses(peers) if peers_given else [settings.listen])]
-    peer_checks = asyncio.run(_ask(peer_addresses, peers_given, start_command))
-    peer_is_running = socket_of(settings.listen) is not None
+    peer_addresses = [scheme + address for address in (require_addresses(peers) if peers_given else [settings.listen])]
+    peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
+    peer_is_running = find_socket(settings.listen) is not None
     # In a pod, for example, the running peer was given another data directory, so the default one is irrelevant.
     uses_other_data_dir = peer_is_running and not data_dir_exists and config is None
     checks = [] if uses_other_data_dir else [disk_check]
@@ -73,19 +73,21 @@ def command(config: Path | None, peers: str, output: str) -> int:
     rows = table("check", "", "found", "does not work", "how to fix it", no_wrap=["check", ""])
     for check in checks:
         if check.state != "ok":
-            rows.add_row(check.name, word(check.state), plain(check.found), ", ".join(check.affects), plain(check.fix))
+            rows.add_row(
+                check.name, colorize(check.state), escape(check.found), ", ".join(check.affects), escape(check.fix)
+            )
     passed_names = ", ".join(check.name for check in checks if check.state == "ok")
     any_failed = any(check.state == "failed" for check in checks)
     data = {"usable": not any_failed, "checks": [check._asdict() for check in checks]}
-    show(output, data, f"ok: {plain(passed_names)}", rows)
-    return MachineUnusable.spec.exit_code if any_failed else 0
+    show(output, data, f"ok: {escape(passed_names)}", rows)
+    return HostEnvironmentError.spec.exit_code if any_failed else 0
 
 
-async def _ask(peers: Sequence[str], required: bool, start_command: str) -> list[Check]:
-    return await asyncio.gather(*(_peer(address, required, start_command) for address in peers))
+async def _check_peers(peers: Sequence[str], required: bool, start_command: str) -> list[Check]:
+    return await asyncio.gather(*(_check_peer(address, required, start_command) for address in peers))
 
 
-async def _peer(address: str, required: bool, start_command: str) -> Check:
+async def _check_peer(address: str, required: bool, start_command: str) -> Check:
     """Check whether a peer responds at `address`.
 
     Args:
@@ -99,13 +101,13 @@ async def _peer(address: str, required: bool, start_command: str) -> Check:
     check_name = f"peer {address}"
     _, credentials = credentials_for(address, allow_fallback=False)
     try:
-        async with Client([address], credentials=credentials, timeout=_PATIENCE) as client:
+        async with Client([address], credentials=credentials, timeout=_PEER_TIMEOUT_SECONDS) as client:
             status = await client.status()
     except Unreachable as error:
         fix = f"start it: {start_command}; if it runs as another user, log in: raftchaos login {address}"
-        return Check(check_name, "failed" if required else "limited", str(error), _ASKING, fix)
+        return Check(check_name, "failed" if required else "limited", str(error), _AFFECTED_WITHOUT_PEER, fix)
     except RaftchaosError as error:
-        return Check(check_name, "limited", str(error), _ASKING, str(error.hint))
+        return Check(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
     description = f"{status.name} ({status.role}, {status.version})"
     if status.unsafe:
         return Check(check_name, "limited", description, ("new experiments",), "; ".join(status.unsafe))

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.cli.output import plain, roughly, say, table
-from raftchaos.cli.task_view import conditions_part, disarmed_part, mode_of, pods_part, search_parts
-from raftchaos.cli.waiting import see_through
-from raftchaos.model.explained import verdict_words
+from raftchaos.cli.output import escape, format_duration, print_note, table
+from raftchaos.cli.task_view import conditions_part, disarmed_part, mode_suffix, pods_part, search_parts
+from raftchaos.cli.waiting import submit_and_wait
+from raftchaos.model.explained import explain_verdict
 from raftchaos.model.proxy_faults import EXPLORE
-from raftchaos.report.words import given
+from raftchaos.report.words import format_fault
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
     from raftchaos.model.loading import Document
 
-ANYBODY = "*"
+ANY_NODE = "*"
 """The node name of a run that goes to the first node that asks for it."""
-_PATIENCE = 150.0  # An observation ends long before this, unless other tasks hold its proxies.
+_OBSERVATION_TIMEOUT_SECONDS = 150.0  # An observation ends long before this, unless other tasks hold its proxies.
 
 
-async def look_at_searches(
+async def observe_traffic(
     client: Client, experiments: Sequence[Document], previews: Sequence[PreviewAnswer]
 ) -> dict[str, TaskView]:
     """Run an observation for each exploration that would be accepted, one after another.
@@ -41,67 +41,71 @@ async def look_at_searches(
             continue
         if not preview.asked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
             requirement = "an approval" if preview.asked else "the role operator"
-            say(f"note: {document.name} does not observe the traffic: that takes a task, which needs {requirement}")
+            print_note(
+                f"note: {document.name} does not observe the traffic: that takes a task, which needs {requirement}"
+            )
             continue
         with_load = ", with its load" if preview.load else ""
-        say(f"{document.name}: observing traffic for up to a minute without any fault{with_load}")
-        (observations[preview.name],) = await see_through(client, _look(client, document), _PATIENCE, [])
+        print_note(f"{document.name}: observing traffic for up to a minute without any fault{with_load}")
+        (observations[preview.name],) = await submit_and_wait(
+            client, _submit_observation(client, document), _OBSERVATION_TIMEOUT_SECONDS, []
+        )
     return observations
 
 
-async def _look(client: Client, exploration: Document) -> list[TaskView]:
+async def _submit_observation(client: Client, exploration: Document) -> list[TaskView]:
     """Submit an observation under its own name, so that the exploration's name still refers to its last real task."""
-    source = exploration.written
+    source = exploration.source_data
     spec = {name: value for name, value in source["spec"].items() if name != "schedule"}
     spec["explore"] = {**exploration.data["spec"]["explore"], "lookOnly": True}
-    metadata = {**source["metadata"], "name": f"look-{exploration.name}"[: limits.NAME].rstrip("-")}
+    metadata = {**source["metadata"], "name": f"look-{exploration.name}"[: limits.MAX_NAME_LENGTH].rstrip("-")}
     return [await client.submit({**source, "metadata": metadata, "spec": spec})]
 
 
 def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -> list[RenderableType]:
     """Return the lines and tables that describe a preview, including the results of an exploration's observation."""
     parts: list[RenderableType] = [
-        f"[bold]{plain(preview.name)}[/]{mode_of(preview)}, not submitted",
-        f"runs on {plain(', '.join(preview.targets) or 'no node')}; {_limits(preview)}",
+        f"[bold]{escape(preview.name)}[/]{mode_suffix(preview)}, not submitted",
+        f"runs on {escape(', '.join(preview.targets) or 'no node')}; {_format_limits(preview)}",
     ]
     stages = (f"stage {number} on {', '.join(nodes)}" for number, nodes in enumerate(preview.stages, start=1))
-    parts += [plain(stage) for stage in stages]
+    parts += [escape(stage) for stage in stages]
     parts += disarmed_part(preview)
     rows = table("step", "faults", "delay", "seconds", "runs on", right=["delay", "seconds"])
     for step in preview.steps:
-        nodes = [run.node for run in step.runs if run.node != ANYBODY]
+        nodes = [run.node for run in step.runs if run.node != ANY_NODE]
         unassigned = len(step.runs) - len(nodes)
         if unassigned:
             nodes.append(f"the first {unassigned} available" if unassigned > 1 else "the first available")
         rows.add_row(
-            plain(step.name),
-            plain("; ".join(given(fault) for fault in step.faults)),
+            escape(step.name),
+            escape("; ".join(format_fault(fault) for fault in step.faults)),
             f"{step.delay_before_seconds:g}",
             f"{step.duration_seconds:g}",
-            plain(", ".join(nodes)),
+            escape(", ".join(nodes)),
         )
     parts.append(rows)
     parts += pods_part(preview.steps) + conditions_part(preview.steps)
     for step in preview.steps:
         for node, activities in step.deeds.items():
-            parts.append(f"{plain(step.name)} on {plain(node)}: {plain(activities)}")
+            parts.append(f"{escape(step.name)} on {escape(node)}: {escape(activities)}")
     for load in preview.load:
         rate_and_target = f"{load.requests_per_second:g} requests per second, {load.target}"
-        parts.append(plain(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))
+        parts.append(escape(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))
     if observation:
-        parts += _look_parts(observation, preview.deadline_seconds)
+        parts += _observation_parts(observation, preview.deadline_seconds)
     for refusal in preview.refusals:
-        hint = f" ({plain(refusal.hint)})" if refusal.hint else ""
-        parts.append(f"[red]would be refused:[/] {plain(refusal.error)}{hint}")
+        hint = f" ({escape(refusal.hint)})" if refusal.hint else ""
+        parts.append(f"[red]would be refused:[/] {escape(refusal.error)}{hint}")
     if preview.accepted:
         caveat = "" if preview.asked else " if the nodes can run it, which only an operator can check"
         parts.append(f"[green]would be accepted[/]{caveat}")
     return parts
 
 
-def _look_parts(observation: TaskView, deadline_seconds: float) -> list[RenderableType]:
+def _observation_parts(observation: TaskView, deadline_seconds: float) -> list[RenderableType]:
     if observation.findings is None or not observation.started_ms:
-        return [f"[yellow]it could not observe the traffic:[/] {plain(verdict_words(observation))}"]
+        return [f"[yellow]it could not observe the traffic:[/] {escape(explain_verdict(observation))}"]
     parts = search_parts(observation)
     if (observation.findings.remaining_seconds or 0) > deadline_seconds:
         parts.append(
@@ -110,14 +114,14 @@ def _look_parts(observation: TaskView, deadline_seconds: float) -> list[Renderab
     return parts
 
 
-def _limits(preview: PreviewAnswer) -> str:
+def _format_limits(preview: PreviewAnswer) -> str:
     """Describe the blast radius and the deadline of a preview."""
     bounds = preview.limits
     settings = {"maxNodes": bounds.max_nodes, "maxPercent": bounds.max_percent}
     configured = ", ".join(f"{key} {limit}" for key, limit in settings.items() if limit)
     detail = f" ({configured})" if configured else ""
     max_concurrent = min(bounds.at_once, preview.takers or bounds.at_once)
-    deadline = f"ends after {roughly(preview.deadline_seconds)} at the latest"
+    deadline = f"ends after {format_duration(preview.deadline_seconds)} at the latest"
     if bounds.active_nodes > 1:
         return f"faults on at most {max_concurrent} of {bounds.active_nodes} nodes at once{detail}; {deadline}"
     return deadline

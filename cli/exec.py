@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.address import is_address, is_loopback, parse_address, parse_service
-from raftchaos.cli.connection import ask
+from raftchaos.address import is_ip_address, is_loopback, parse_address, parse_service
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
 from raftchaos.errors import NotFound, UsageError
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from raftchaos.model.api.faults import ProxyView
 
 
-_SHARED: Final = ("localhost", "127.0.0.1", "::1")
+_SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 """The loopback addresses on which other services also listen."""
 
 
@@ -46,13 +46,13 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
       raftchaos proxy add bank 127.1.0.2:443 api.bank.example:443
       raftchaos exec -- python shop.py
     """
-    from raftchaos.subprocesses.elsewhere import become
+    from raftchaos.subprocesses.elsewhere import exec_with_overrides
 
     # The program will trust what the peer returns, so a stored login for another cluster must not be used.
-    proxies = ask(peers, lambda client: client.proxies(), allow_fallback=False)
+    proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
     # Any local user may call the toxiproxy API, and could use it to redirect a host to their own listener.
     usable_proxies = [
-        proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _stands_alone(proxy))
+        proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _can_relay_whole_host(proxy))
     ]
     if not usable_proxies:
         raise NotFound(
@@ -68,16 +68,16 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
                 f"found proxies for {host} at {hosts[host]} and at {listen_host}, expected all at one address",
                 hint=f"remove the proxy {proxy.name}, and add it again at {hosts[host]} with its own port",
             )
-    become(program, hosts, [proxy.own_certificate for proxy in usable_proxies], ca_files)
+    exec_with_overrides(program, hosts, [proxy.own_certificate for proxy in usable_proxies], ca_files)
 
 
-def _stands_alone(proxy: ProxyView) -> bool:
+def _can_relay_whole_host(proxy: ProxyView) -> bool:
     """Return whether all traffic for the upstream's host can go to this proxy, which does not terminate TLS."""
     listen_host, listen_port = parse_address(proxy.listen)
     upstream_host, upstream_port, https = parse_service(proxy.upstream)
-    has_own_address = is_loopback(listen_host) and listen_host not in _SHARED
+    has_own_address = is_loopback(listen_host) and listen_host not in _SHARED_LOOPBACK_HOSTS
     return (
         has_own_address
         and listen_port == upstream_port
-        and not (https or is_address(upstream_host) or is_loopback(upstream_host))
+        and not (https or is_ip_address(upstream_host) or is_loopback(upstream_host))
     )

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.dry_run import preview_parts
-from raftchaos.cli.names import NODES, TASKS, by_id, fault_types
-from raftchaos.cli.options import Noun, client_options, output_option, span, value_of
-from raftchaos.cli.output import builtins, plain, show, table
+from raftchaos.cli.names import complete_fault_type, complete_node, complete_task, with_task_id
+from raftchaos.cli.options import CommandGroup, client_options, duration_seconds, output_option, parse_value
+from raftchaos.cli.output import escape, show, table, to_builtins
 from raftchaos.cli.task_view import task_exit_code, task_parts
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
-from raftchaos.files import absolute
+from raftchaos.files import absolute_path
 from raftchaos.hints import InspectWith
-from raftchaos.model.api.faults import SeenFault
-from raftchaos.model.runs import TOUCHED
+from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.runs import TOUCHED_COUNTER
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -27,17 +27,17 @@ if TYPE_CHECKING:
 
 Json = dict[str, Any]
 T = TypeVar("T")
-UNKNOWN = 4
+EXIT_UNKNOWN = 4
 """The exit code when a node did not respond, so that its active faults are unknown."""
 
 
-@click.group("fault", cls=Noun)
+@click.group("fault", cls=CommandGroup)
 def command() -> None:
     """List fault types and active faults; inject and revert faults."""
 
 
 @command.command("types")
-@click.argument("name", required=False, shell_complete=fault_types)
+@click.argument("name", required=False, shell_complete=complete_fault_type)
 @output_option
 def types(name: str | None, output: str) -> None:
     """List the fault types and scenarios, or explain the fault type NAME.
@@ -65,7 +65,7 @@ def types(name: str | None, output: str) -> None:
 
 @command.command("list")
 @click.option(
-    "--node", "nodes", multiple=True, metavar="NODE", shell_complete=NODES, help="Only this node; repeatable."
+    "--node", "nodes", multiple=True, metavar="NODE", shell_complete=complete_node, help="Only this node; repeatable."
 )
 @client_options
 def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
@@ -80,34 +80,34 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     Example:
       raftchaos fault list --node node-2
     """
-    active_faults, errors_by_node = ask(peers, lambda client: _active(client, nodes))
+    active_faults, errors_by_node = call_peer(peers, lambda client: _fetch_active_faults(client, nodes))
     columns = ["node", "run", "fault", "target", "set by", "journal", "mark", "touched"]
     rows = table(*columns, no_wrap=["node", "fault", "set by", "mark"])
     for node, fault in active_faults:
-        cells = map(plain, (node, fault.run, fault.fault, fault.target, fault.origin))
-        touched = fault.effect.get(TOUCHED, "-")
-        mark = {"": "active", SeenFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
-        rows.add_row(*cells, "yes" if fault.journal else "no", plain(mark), str(touched))
-    error_lines = [f"{plain(node)} did not respond: {plain(problem)}" for node, problem in errors_by_node.items()]
-    data = {"faults": [{"node": node, **builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
+        cells = map(escape, (node, fault.run, fault.fault, fault.target, fault.origin))
+        touched = fault.effect.get(TOUCHED_COUNTER, "-")
+        mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
+        rows.add_row(*cells, "yes" if fault.journal else "no", escape(mark), str(touched))
+    error_lines = [f"{escape(node)} did not respond: {escape(problem)}" for node, problem in errors_by_node.items()]
+    data = {"faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
     if active_faults:
         show(output, data, rows, *error_lines)
     else:
         conclusion = "it is unknown whether it has active faults" if errors_by_node else "no active faults"
         show(output, data, *error_lines, conclusion)
-    if any(fault.mark == SeenFault.LEFT_OVER for _, fault in active_faults):
+    if any(fault.mark == ObservedFault.LEFT_OVER for _, fault in active_faults):
         return RevertFailed.spec.exit_code
-    return UNKNOWN if errors_by_node else 0
+    return EXIT_UNKNOWN if errors_by_node else 0
 
 
 @command.command("inject")
-@click.argument("type_", metavar="TYPE", shell_complete=fault_types)
+@click.argument("type_", metavar="TYPE", shell_complete=complete_fault_type)
 @click.option(
     "--node",
     "nodes",
     multiple=True,
     metavar="NODE",
-    shell_complete=NODES,
+    shell_complete=complete_node,
     help="Node to inject it on; default: the only one. Repeatable.",
 )
 @click.option(
@@ -126,7 +126,9 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     help="A safety net to switch off, as in `safety: {disarm: [selfHarm]}`; repeatable.",
 )
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
-@click.option("--duration", type=span, metavar="TIME", help="How long it lasts, such as 90s or 5m; default 60s.")
+@click.option(
+    "--duration", type=duration_seconds, metavar="TIME", help="How long it lasts, such as 90s or 5m; default 60s."
+)
 @click.option("--wait", is_flag=True, help="Follow the task until it ends; the exit code is its outcome.")
 @click.option("--dry-run", is_flag=True, help="Only show what it would touch.")
 @client_options
@@ -149,8 +151,8 @@ def inject(
       raftchaos fault inject latency --set latencyMs=300 --set proxy=payments --duration 30
       raftchaos fault inject http_error --node node-1 --set pulse.activeSeconds=5 --set pulse.dormantSeconds=5
     """
-    nodes = nodes or ask(peers, _only_node)
-    step: Json = {"name": type_, "scenario": type_, "parameters": _parameters(settings)}
+    nodes = nodes or call_peer(peers, _only_node)
+    step: Json = {"name": type_, "scenario": type_, "parameters": _parse_parameters(settings)}
     if duration is not None:
         step["durationSeconds"] = duration
     spec: Json = {"targetNodes": {"names": list(nodes)}, "steps": [step]}
@@ -165,10 +167,10 @@ def inject(
         "spec": spec,
     }
     if dry_run:
-        preview = ask(peers, lambda client: _typed(client.preview(document)))
+        preview = call_peer(peers, lambda client: _with_short_error_paths(client.preview(document)))
         show(output, preview, *preview_parts(preview))
         return 0 if preview.accepted else Refused.spec.exit_code
-    view = ask(peers, lambda client: _inject(client, document, wait=wait))
+    view = call_peer(peers, lambda client: _inject(client, document, wait=wait))
     if wait:
         show(output, view, *task_parts(view))
         return task_exit_code(view)
@@ -178,7 +180,7 @@ def inject(
 
 
 @command.command("revert")
-@click.argument("id_", metavar="[ID]", required=False, shell_complete=TASKS)
+@click.argument("id_", metavar="[ID]", required=False, shell_complete=complete_task)
 @click.option("--all", "everything", is_flag=True, help="Revert every fault of this data directory's peer.")
 @click.option(
     "--data-dir",
@@ -200,23 +202,24 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
       raftchaos fault revert --all --data-dir /var/lib/raftchaos
     """
     if everything and id_ is None:
-        _revert_by_hand(data_dir, output)
+        _revert_offline(data_dir, output)
     elif id_ is not None and not everything:
         task = id_.partition("/")[0]
-        view = ask(
-            peers, lambda client: by_id(client, task, lambda task_id: client.cancel(task_id, reason="fault revert"))
+        view = call_peer(
+            peers,
+            lambda client: with_task_id(client, task, lambda task_id: client.cancel(task_id, reason="fault revert")),
         )
-        show(output, view, f"{plain(view.id)} is {plain(view.status)}")
+        show(output, view, f"{escape(view.id)} is {escape(view.status)}")
     else:
         raise UsageError("found nothing to revert", hint="give the ID of a task or run, or --all")
 
 
-def _revert_by_hand(data_dir: Path | None, output: str) -> None:
+def _revert_offline(data_dir: Path | None, output: str) -> None:
     """Revert every fault in the undo journal of a local data directory, without a peer."""
-    from raftchaos.config import data_dir_here
+    from raftchaos.config import find_local_data_dir
     from raftchaos.faults.by_hand import revert_all
 
-    folder = absolute(data_dir) if data_dir else data_dir_here()
+    folder = absolute_path(data_dir) if data_dir else find_local_data_dir()
     outcome = revert_all(folder)
     data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "left": outcome.left}
     if outcome.left:
@@ -227,7 +230,7 @@ def _revert_by_hand(data_dir: Path | None, output: str) -> None:
             hint="fix these problems and run the command again",
             details=data,
         )
-    show(output, data, *([f"{plain(run)} is reverted" for run in outcome.reverted] or ["there were no active faults"]))
+    show(output, data, *([f"{escape(run)} is reverted" for run in outcome.reverted] or ["there were no active faults"]))
 
 
 async def _only_node(client: Client) -> tuple[str, ...]:
@@ -239,19 +242,19 @@ async def _only_node(client: Client) -> tuple[str, ...]:
 
 
 async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
-    from raftchaos.cli.waiting import see_through, until_signal
+    from raftchaos.cli.waiting import cancel_on_signal, submit_and_wait
 
     async def submit() -> list[TaskView]:
-        return [await _typed(client.submit(document))]
+        return [await _with_short_error_paths(client.submit(document))]
 
     if wait:
-        views = await until_signal(see_through(client, submit(), None, []))
+        views = await cancel_on_signal(submit_and_wait(client, submit(), None, []))
     else:
         views = await submit()
     return views[0]
 
 
-async def _typed(request: Awaitable[T]) -> T:
+async def _with_short_error_paths(request: Awaitable[T]) -> T:
     """Await a request whose document was built from options, and shorten the paths in its validation errors.
 
     The user never saw the document, so a path is reduced to the parameter's name.
@@ -268,9 +271,9 @@ async def _typed(request: Awaitable[T]) -> T:
         raise
 
 
-async def _active(
+async def _fetch_active_faults(
     client: Client, requested_nodes: tuple[str, ...]
-) -> tuple[list[tuple[str, SeenFault]], dict[str, str]]:
+) -> tuple[list[tuple[str, ObservedFault]], dict[str, str]]:
     """Return the active faults with their nodes, and the error of each node that did not respond.
 
     An empty `requested_nodes` selects all nodes.
@@ -282,7 +285,7 @@ async def _active(
     names = list(requested_nodes) or sorted(nodes)
     # The peer forwards the requests, because the caller may have no route or token for other nodes, as in a pod.
     responses = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
-    active_faults: list[tuple[str, SeenFault]] = []
+    active_faults: list[tuple[str, ObservedFault]] = []
     errors_by_node: dict[str, str] = {}
     for name, response in zip(names, responses, strict=True):
         if isinstance(response, RaftchaosError):
@@ -294,7 +297,7 @@ async def _active(
     return active_faults, errors_by_node
 
 
-def _parameters(settings: tuple[str, ...]) -> Json:
+def _parse_parameters(settings: tuple[str, ...]) -> Json:
     """Parse `NAME=VALUE` settings into nested parameters; a name may be a dotted path. Raises `UsageError`."""
     parameters: Json = {}
     for setting in settings:
@@ -310,5 +313,5 @@ def _parameters(settings: tuple[str, ...]) -> Json:
             mapping = mapping.setdefault(key, {})
             if not isinstance(mapping, dict):
                 raise UsageError(f"found --set {setting!r} after a value for {key}", hint="give only one of the two")
-        mapping[name] = value_of(text)
+        mapping[name] = parse_value(text)
     return parameters

@@ -16,24 +16,24 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from raftchaos import limits
-from raftchaos.cli.output import harmless, leading, say, typed_arguments, typed_command
+from raftchaos.cli.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.files import read_bytes
 from raftchaos.hints import DidYouMean, Hint, RunCommand
-from raftchaos.report import form_of, rendered
+from raftchaos.report import format_for_path, render_reports
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
     from raftchaos.model.loading import Document
 
-ENDINGS = (".yaml", ".yml", ".json")
-_OURS = b"raftchaos.io/"
+DOCUMENT_SUFFIXES = (".yaml", ".yml", ".json")
+_API_GROUP_MARKER = b"raftchaos.io/"
 """The `apiVersion` prefix that every raftchaos document contains, and a peer's configuration does not."""
-_FIRST = "create your first experiments with `raftchaos init`"
+_INIT_HINT = "create your first experiments with `raftchaos init`"
 
-FILES = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
+FILES_ARGUMENT = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
 
-SETTINGS = click.option(
+SET_OPTION = click.option(
     "--set",
     "settings",
     multiple=True,
@@ -60,15 +60,15 @@ def read_documents(
         InvalidDocument: The documents are invalid. It lists the problems of all files.
     """
     from raftchaos.model.loading import load_files
-    from raftchaos.model.variables import Given
+    from raftchaos.model.variables import VariableOverrides
 
     readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
-    inputs = Given(_settings(settings), {name: os.environ[name] for name in readable_names})
+    inputs = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
     texts = read_texts(files)
     try:
         documents = load_files(texts, inputs)
     except InvalidDocument:
-        _refuse_settings(texts)
+        _reject_peer_config(texts)
         # The document may name a fault from an installed package. Finding those is slow, so it is done only now.
         from raftchaos.faults.plugins import packages
 
@@ -81,28 +81,28 @@ def read_documents(
         raise UsageError(
             f"found --set {name}, but the files define no such variable", hint=spelling_hint(name, variable_names)
         )
-    _warn(documents)
+    _warn_about_weak_probes(documents)
     return documents
 
 
-def _warn(documents: Iterable[Document]) -> None:
+def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
     """Warn on stderr about command probes that would report a broken service as healthy."""
     for document in documents:
         for probe in document.data.get("spec", {}).get("steadyState") or ():
             if probe["type"] == "command":
-                from raftchaos.model.probes.command import doubt
+                from raftchaos.model.probes.command import weak_check_warning
 
-                if warning := doubt(
+                if warning := weak_check_warning(
                     probe["parameters"]["command"], reads_output="output" in (probe.get("expect") or {})
                 ):
-                    say(harmless(f"warning: {document.origin.file}: the probe {probe['name']!r}: {warning}"))
+                    print_note(sanitize(f"warning: {document.origin.file}: the probe {probe['name']!r}: {warning}"))
 
 
-def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
+def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
     """Raise `UsageError` if a file is a peer's configuration, which `init` writes beside the experiments."""
     from raftchaos.config import read_config
 
-    for file in (Path(name) for name, text in texts if _OURS not in text):
+    for file in (Path(name) for name, text in texts if _API_GROUP_MARKER not in text):
         try:
             settings = file.is_file() and read_config(file)
         except RaftchaosError:
@@ -112,12 +112,12 @@ def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
             hint = (
                 RunCommand("run its experiments", f"raftchaos run {shlex.quote(str(experiments_folder))}")
                 if experiments_folder.is_dir()
-                else _FIRST
+                else _INIT_HINT
             )
             raise UsageError(f"{file} contains peer settings, not an experiment", hint=hint)
 
 
-def _settings(settings: Sequence[str]) -> dict[str, str]:
+def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
     pairs = [setting.partition("=") for setting in settings]
     for setting, (name, equals, _) in zip(settings, pairs, strict=True):
         if not (name and equals):
@@ -127,16 +127,16 @@ def _settings(settings: Sequence[str]) -> dict[str, str]:
 
 def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
     """Return the scenarios and other experiments among `documents` that the steps of `orchestration` refer to."""
-    from raftchaos.model.checking import documents_used
+    from raftchaos.model.checking import referenced_documents
 
-    return [dict(document.data) for document in documents_used(orchestration, documents)]
+    return [dict(document.data) for document in referenced_documents(orchestration, documents)]
 
 
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
     """Return the documents that are experiments to run."""
-    from raftchaos.model.checking import experiments
+    from raftchaos.model.checking import top_level_experiments
 
-    return experiments(documents)
+    return top_level_experiments(documents)
 
 
 def read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
@@ -151,7 +151,7 @@ def read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
     errors: list[UsageError] = []
     for path in files:
         try:
-            texts.update(_in_folder(path) if path.is_dir() else [_read(path)])
+            texts.update(_read_folder(path) if path.is_dir() else [_read_path(path)])
         except UsageError as error:
             errors.append(error)
     if errors:
@@ -159,36 +159,36 @@ def read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
     return list(texts.items())
 
 
-def _in_folder(folder: Path) -> list[tuple[str, bytes]]:
+def _read_folder(folder: Path) -> list[tuple[str, bytes]]:
     """Read the files below `folder` that contain raftchaos documents, sorted by name and without hidden files.
 
     Raises:
         UsageError: There is no such file.
     """
-    files = (file for file in sorted(folder.rglob("*")) if file.suffix in ENDINGS and file.is_file())
+    files = (file for file in sorted(folder.rglob("*")) if file.suffix in DOCUMENT_SUFFIXES and file.is_file())
     visible_files = (file for file in files if not any(part.startswith(".") for part in file.relative_to(folder).parts))
-    texts = [(name, text) for name, text in map(_read, visible_files) if _OURS in text]
+    texts = [(name, text) for name, text in map(_read_path, visible_files) if _API_GROUP_MARKER in text]
     if not texts:
-        raise UsageError(f"found no experiment in {folder}", hint=_FIRST)
+        raise UsageError(f"found no experiment in {folder}", hint=_INIT_HINT)
     return texts
 
 
-def _read(path: Path) -> tuple[str, bytes]:
+def _read_path(path: Path) -> tuple[str, bytes]:
     if str(path) != "-":
         try:
             return str(path), read_bytes(path)
         except UsageError as error:
             if not os.path.lexists(path):
-                error.hint = _meant(path)
+                error.hint = _missing_file_hint(path)
             raise
-    with read_file(path) as stream:
-        data = stream.read(limits.DOCUMENT + 1)
-    if len(data) > limits.DOCUMENT:
-        raise UsageError(f"standard input has more than {limits.DOCUMENT:,} bytes", hint="split it")
+    with open_input(path) as stream:
+        data = stream.read(limits.MAX_DOCUMENT_BYTES + 1)
+    if len(data) > limits.MAX_DOCUMENT_BYTES:
+        raise UsageError(f"standard input has more than {limits.MAX_DOCUMENT_BYTES:,} bytes", hint="split it")
     return "(standard input)", data
 
 
-def _meant(missing: Path) -> Hint:
+def _missing_file_hint(missing: Path) -> Hint:
     """Return the hint for a path that does not exist.
 
     It suggests another working directory in which the path exists, or else a file with a similar name, either in the
@@ -197,7 +197,9 @@ def _meant(missing: Path) -> Hint:
     import difflib
 
     existing_files = [
-        Path(argument) for argument in typed_arguments() if argument.endswith(ENDINGS) and os.path.exists(argument)
+        Path(argument)
+        for argument in typed_arguments()
+        if argument.endswith(DOCUMENT_SUFFIXES) and os.path.exists(argument)
     ]
     with contextlib.suppress(OSError):
         for folder in (*Path.cwd().parents[:-1], *sorted(Path().iterdir())):
@@ -207,16 +209,16 @@ def _meant(missing: Path) -> Hint:
     for folder in (Path("chaos/experiments"), missing.parent):
         with contextlib.suppress(OSError, ValueError):  # A null character in the name raises ValueError.
             files_by_stem |= {
-                file.stem: file for file in folder.iterdir() if file.suffix in ENDINGS and file != missing
+                file.stem: file for file in folder.iterdir() if file.suffix in DOCUMENT_SUFFIXES and file != missing
             }
     matches = difflib.get_close_matches(missing.stem, files_by_stem, n=1)
     if not matches:
-        return f"correct the path, or {_FIRST}"
+        return f"correct the path, or {_INIT_HINT}"
     return DidYouMean(str(missing), (str(files_by_stem[matches[0]]),))
 
 
 @contextlib.contextmanager
-def read_file(file: Path) -> Iterator[BinaryIO]:
+def open_input(file: Path) -> Iterator[BinaryIO]:
     """Open a file for binary reading; `-` is standard input. Raises `UsageError` if it cannot be opened."""
     if str(file) == "-":
         if sys.stdin is None:
@@ -235,21 +237,21 @@ def read_file(file: Path) -> Iterator[BinaryIO]:
 def check_report(file: Path, report_format: str | None = None) -> None:
     """Raise `UsageError` if a report cannot be written to `file`, so that this is known before the experiment."""
     if report_format is None:
-        form_of(file)
+        format_for_path(file)
     if file.is_dir() or not file.parent.is_dir():
         raise UsageError(f"{file} cannot be written: found no folder {file.parent}, or a folder in place of the file")
 
 
 def report_text(reports: Sequence[TaskReport], report_format: str) -> str:
     """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
-    text = rendered(*reports, form=report_format)
-    return leading(text) if report_format == "markdown" else text
+    text = render_reports(*reports, form=report_format)
+    return add_peer_option(text) if report_format == "markdown" else text
 
 
 def write_reports(reports: Sequence[TaskReport], file: Path, report_format: str | None = None) -> None:
     """Write reports to a file, by default in the format that its suffix implies. Only JUnit holds several."""
     try:
-        text = harmless(report_text(reports, report_format or form_of(file)))  # `cat` may print it.
+        text = sanitize(report_text(reports, report_format or format_for_path(file)))  # `cat` may print it.
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

@@ -7,25 +7,27 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import ask
-from raftchaos.cli.options import Noun, client_options
-from raftchaos.cli.output import local, plain, show, table
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.output import escape, format_local, show, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.output import TableContent
     from raftchaos.model.api.schedules import FreezeView
 
-MOMENT = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
+LOCAL_TIME = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 
 
-@click.group("freeze", cls=Noun)
+@click.group("freeze", cls=CommandGroup)
 def command() -> None:
     """Add, list and remove periods in which no experiment starts; running ones continue."""
 
 
 @command.command("add")
-@click.option("--from", "begin", type=MOMENT, metavar="TIME", help="When it begins, in local time; default: now.")
-@click.option("--to", "end", type=MOMENT, metavar="TIME", required=True, help="When it ends, such as 2027-01-02T08:00.")
+@click.option("--from", "begin", type=LOCAL_TIME, metavar="TIME", help="When it begins, in local time; default: now.")
+@click.option(
+    "--to", "end", type=LOCAL_TIME, metavar="TIME", required=True, help="When it ends, such as 2027-01-02T08:00."
+)
 @click.option("--reason", default="", help="The reason, which is shown to anyone who submits an experiment.")
 @client_options
 def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: str) -> None:
@@ -36,8 +38,8 @@ def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: 
       raftchaos freeze add --from 2026-12-24 --to 2027-01-02T08:00 --reason "Christmas sale"
     """
     from_ms, to_ms = (int((boundary or datetime.now(UTC)).timestamp() * 1000) for boundary in (begin, end))
-    freezes = ask(peers, lambda client: client.freeze(from_ms, to_ms, reason=reason))
-    show(output, {"freezes": freezes}, _rows(freezes))
+    freezes = call_peer(peers, lambda client: client.freeze(from_ms, to_ms, reason=reason))
+    show(output, {"freezes": freezes}, _freezes_table(freezes))
 
 
 @command.command("list")
@@ -49,8 +51,8 @@ def list_(peers: str, output: str) -> None:
     Example:
       raftchaos freeze list
     """
-    freezes = ask(peers, lambda client: client.freezes())
-    show(output, {"freezes": freezes}, _rows(freezes))
+    freezes = call_peer(peers, lambda client: client.freezes())
+    show(output, {"freezes": freezes}, _freezes_table(freezes))
 
 
 @command.command("remove")
@@ -63,12 +65,12 @@ def remove(id_: str, peers: str, output: str) -> None:
     Example:
       raftchaos freeze remove freeze-1a2b3c4d
     """
-    ask(peers, lambda client: client.thaw(id_))
-    show(output, {"removed": id_}, f"removed {plain(id_)}")
+    call_peer(peers, lambda client: client.thaw(id_))
+    show(output, {"removed": id_}, f"removed {escape(id_)}")
 
 
-def _rows(freezes: tuple[FreezeView, ...]) -> TableContent:
+def _freezes_table(freezes: tuple[FreezeView, ...]) -> TableContent:
     rows = table("id", "from", "to", "reason", no_wrap=["id", "from", "to"])
     for freeze in freezes:
-        rows.add_row(plain(freeze.id), local(freeze.from_ms), local(freeze.to_ms), plain(freeze.reason))
+        rows.add_row(escape(freeze.id), format_local(freeze.from_ms), format_local(freeze.to_ms), escape(freeze.reason))
     return rows

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 from raftchaos.errors import Unreachable
 from raftchaos.hints import RunCommand
 
@@ -25,7 +25,7 @@ def command(reason: str, peers: str, output: str) -> None:
       raftchaos halt --reason "customers complain"
     """
     try:
-        response = ask(peers, lambda client: client.halt(reason))
+        response = call_peer(peers, lambda client: client.halt(reason))
     except Unreachable as error:
         purpose = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(purpose, "raftchaos fault revert --all")
@@ -37,4 +37,4 @@ def command(reason: str, peers: str, output: str) -> None:
         else "[yellow]there is no quorum: it will be in the log as soon as there is one[/]"
     )
     headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
-    show(output, response, headline, f"{plain(response.id)} was sent to {plain(notified_peers)}; {log_status}")
+    show(output, response, headline, f"{escape(response.id)} was sent to {escape(notified_peers)}; {log_status}")

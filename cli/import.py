@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.cli.files import FILES, read_texts
-from raftchaos.cli.output import as_yaml, emit, plain, show
+from raftchaos.cli.files import FILES_ARGUMENT, read_texts
+from raftchaos.cli.output import as_yaml, emit, escape, show
 
 if TYPE_CHECKING:
     from raftchaos.imports.foreign import Remark
 
-_LOST: Final = 4
+_EXIT_INCOMPLETE: Final = 4
 """The exit code when a part of the input could not be converted."""
 
 
 @click.command("import")
-@FILES
+@FILES_ARGUMENT
 @click.option(
     "-o",
     "--output",
@@ -64,6 +64,6 @@ def command(files: tuple[Path, ...], output: str) -> None:
     error_lines = [error.message.splitlines()[-1].strip() for error in errors]
     for title, remarks in (("Not carried over:", [*lost, *error_lines]), ("Please check:", decided)):
         if remarks:
-            click.echo("\n".join([title, *(f"  {plain(str(remark))}" for remark in remarks)]), err=True)
+            click.echo("\n".join([title, *(f"  {escape(str(remark))}" for remark in remarks)]), err=True)
     if lost or error_lines:
-        raise SystemExit(_LOST)
+        raise SystemExit(_EXIT_INCOMPLETE)

@@ -11,32 +11,32 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.address import instead, is_loopback, parse_address
-from raftchaos.cli.background import why_by_hand
+from raftchaos.address import describe_address_change, is_loopback, parse_address
+from raftchaos.cli.background import manual_start_reason
 from raftchaos.cli.options import Milliseconds, output_option
-from raftchaos.cli.output import as_yaml, plain, show
+from raftchaos.cli.output import as_yaml, escape, show
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import Conflict, UsageError
 from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
-from raftchaos.identity.local import pid_of
+from raftchaos.identity.local import find_peer_pid
 
 if TYPE_CHECKING:
-    from raftchaos.first_steps.experiments import Proxy
-    from raftchaos.first_steps.peer import FirstPeer
+    from raftchaos.first_steps.experiments import PlannedProxy
+    from raftchaos.first_steps.peer import PlannedPeer
 
-_PEER: Final = """\
+_PEER_HEADER: Final = """\
 # A peer with a proxy for each service that yours needs. `raftchaos run` starts it in the background if it does not run;
 # in a terminal of its own: raftchaos peer --config {file}
 # Your service connects to `listen` instead of `upstream`, and only while this peer runs.
 """
-_EXPERIMENT: Final = """\
+_EXPERIMENT_HEADER: Final = """\
 # {question} Run it: raftchaos run {file} --wait
 """
-_HARD: Final = """\
+_OUTAGE_COMMENT: Final = """\
 # If it cannot continue, check only whether it recovers by itself: add `during: [before, after]` to the probe.
 """
-_SEARCH: Final = """\
+_EXPLORATION_COMMENT: Final = """\
 # Your service must pass the header `baggage` on to its dependencies. --dry-run in place of --wait says whether it does.
 """
 
@@ -85,12 +85,12 @@ def command(
       raftchaos init
       raftchaos init --service http://127.0.0.1:8080/cart --depends-on 127.0.0.1:6379 --below-ms 500
     """
-    from raftchaos.cli.init_questions import ask_dependencies, ask_healthy, ask_service
+    from raftchaos.cli.init_questions import prompt_dependencies, prompt_health_criteria, prompt_service
     from raftchaos.first_steps import searches
-    from raftchaos.first_steps.clusters import clusters_among
-    from raftchaos.first_steps.experiments import Healthy, experiments, read_dependency, read_status
-    from raftchaos.first_steps.peer import place_peer
-    from raftchaos.first_steps.service import look, read_service
+    from raftchaos.first_steps.clusters import detect_clusters
+    from raftchaos.first_steps.experiments import HealthCriteria, generate_experiments, parse_dependency, parse_status
+    from raftchaos.first_steps.peer import plan_peer
+    from raftchaos.first_steps.service import observe_service, parse_service_location
 
     missing = {"--service": not service, "--depends-on": not depends_on, "--below-ms": below_ms is None}
     if any(missing.values()) and (sys.stdin is None or not sys.stdin.isatty()):
@@ -100,27 +100,29 @@ def command(
             hint=RunCommand("for an example with options", "raftchaos init --help"),
         )
     config = folder / "peer.yaml"
-    _check_room([config], force)  # Fail before the user has answered any questions.
-    healthy = None if below_ms is None else Healthy(read_status(status or "2xx"), round(below_ms))
-    named_dependencies = [read_dependency(text) for text in depends_on]
+    _check_overwrite([config], force)  # Fail before the user has answered any questions.
+    healthy = None if below_ms is None else HealthCriteria(parse_status(status or "2xx"), round(below_ms))
+    named_dependencies = [parse_dependency(text) for text in depends_on]
     if service:
-        target, first_response = asyncio.run(look(read_service(service)))
+        target, first_response = asyncio.run(observe_service(parse_service_location(service)))
     else:
-        target, first_response = ask_service()
-    named_dependencies = named_dependencies or ask_dependencies(target)
-    healthy = healthy or ask_healthy(target, first_response, status)
+        target, first_response = prompt_service()
+    named_dependencies = named_dependencies or prompt_dependencies(target)
+    healthy = healthy or prompt_health_criteria(target, first_response, status)
 
-    clusters = asyncio.run(clusters_among(address for _, address in named_dependencies))
-    unsupported_reason = searches.why_not(target, [address for _, address in named_dependencies])
+    clusters = asyncio.run(detect_clusters(address for _, address in named_dependencies))
+    unsupported_reason = searches.unsupported_reason(target, [address for _, address in named_dependencies])
     if weak_spots and unsupported_reason:
         raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
-    peer = place_peer(target, named_dependencies, config, set(clusters), entry=weak_spots)
-    documents = experiments(target, healthy, peer.name, peer.proxies)
+    peer = plan_peer(target, named_dependencies, config, set(clusters), entry=weak_spots)
+    documents = generate_experiments(target, healthy, peer.name, peer.proxies)
     if peer.entry:
-        documents[searches.NAME] = searches.first_search(target, healthy, peer.name, peer.entry, peer.proxies)
+        documents[searches.EXPLORATION_NAME] = searches.generate_exploration(
+            target, healthy, peer.name, peer.entry, peer.proxies
+        )
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
-    texts = {file: _text(file, document) for file, document in files.items()}
-    problems = _checked(texts, peer.proxies)
+    texts = {file: _experiment_text(file, document) for file, document in files.items()}
+    problems = _validate_and_probe(texts, peer.proxies)
     problems += [
         f"{proxy.upstream} is {clusters[proxy.upstream]}, which announces the addresses of its servers: these get "
         f"proxies at {proxy.cluster}, so that clients stay behind them; `cluster` in {config} says so"
@@ -131,8 +133,8 @@ def command(
         problems.append(
             f"anyone who can connect to {', '.join(exposed)} reaches your dependencies: allow only your service"
         )
-    _check_room(texts, force)
-    _write({config: _PEER.format(file=shlex.quote(str(config))) + as_yaml([peer.settings]), **texts})
+    _check_overwrite(texts, force)
+    _write_files({config: _PEER_HEADER.format(file=shlex.quote(str(config))) + as_yaml([peer.settings]), **texts})
     peer_settings({}, read_config(config))
     for problem in problems:
         click.echo(f"note: {problem}", err=True)
@@ -144,34 +146,34 @@ def command(
         if healthy.status != "2xx":
             arguments += ["--status", str(healthy.status)]
         search_command = shlex.join([*arguments, "--force", "--weak-spots"])
-    _tell(output, config, list(texts), peer, search_command)
+    _show_next_steps(output, config, list(texts), peer, search_command)
 
 
-def _text(file: Path, document: Mapping[str, Any]) -> str:
+def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
     """Return an experiment as YAML, with introductory comments for the user."""
     spec = document["spec"]
-    header = _EXPERIMENT.format(question=spec["description"], file=shlex.quote(str(file)))
+    header = _EXPERIMENT_HEADER.format(question=spec["description"], file=shlex.quote(str(file)))
     if "explore" in spec:
-        header += _SEARCH
+        header += _EXPLORATION_COMMENT
     elif spec["steps"][0]["scenario"] != "latency":
-        header += _HARD
+        header += _OUTAGE_COMMENT
     return header + as_yaml([document])
 
 
-def _checked(texts: Mapping[Path, str], proxies: Iterable[Proxy]) -> list[str]:
+def _validate_and_probe(texts: Mapping[Path, str], proxies: Iterable[PlannedProxy]) -> list[str]:
     """Validate the experiments, run their probe once, and return the problems of the service and its dependencies.
 
     Raises:
         InvalidDocument: `raftchaos validate` would reject an experiment.
     """
-    from raftchaos.first_steps.service import problems_now
+    from raftchaos.first_steps.service import check_readiness
     from raftchaos.model.loading import load_files, resolve
 
     resolved = resolve(load_files((str(file), text) for file, text in texts.items()))
-    return asyncio.run(problems_now(resolved[0].steady_state[0], [proxy.upstream for proxy in proxies]))
+    return asyncio.run(check_readiness(resolved[0].steady_state[0], [proxy.upstream for proxy in proxies]))
 
 
-def _check_room(files: Iterable[Path], force: bool) -> None:
+def _check_overwrite(files: Iterable[Path], force: bool) -> None:
     """Raise `Conflict` if one of the files exists, unless `force` is set."""
     existing = [str(file) for file in files if file.exists()]
     if existing and not force:
@@ -181,21 +183,21 @@ def _check_room(files: Iterable[Path], force: bool) -> None:
         )
 
 
-def _write(texts: Mapping[Path, str]) -> None:
+def _write_files(texts: Mapping[Path, str]) -> None:
     for file, text in texts.items():
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text, encoding="utf-8")
 
 
-def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, search_command: str) -> None:
+def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: PlannedPeer, search_command: str) -> None:
     """Print the written files and the next steps. `search_command` adds an exploration, or is empty."""
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
-    manual_reason = why_by_hand(settings, peer.settings)
+    manual_reason = manual_start_reason(settings, peer.settings)
     first_step = f"Start the proxies{', in a terminal of its own' if manual_reason else '; this breaks nothing yet'}"
     if is_locked(settings.data_dir / "lock"):
         first_step = (
-            f"Restart the peer, which runs with the old settings: kill {pid_of(settings.listen) or 'PID'}, then"
+            f"Restart the peer, which runs with the old settings: kill {find_peer_pid(settings.listen) or 'PID'}, then"
         )
     start_command = (
         f"raftchaos peer --config {shlex.quote(str(config))}" if manual_reason else f"{run_command} --dry-run"
@@ -207,7 +209,7 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, sea
         f"1. {first_step}:",
         f"     {start_command}",
         "2. Point your service at them, and restart it:",
-        *(f"     {instead(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in peer.proxies),
+        *(f"     {describe_address_change(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in peer.proxies),
         "3. See whether it survives:",
         f"     {commands[1]}",
         f"   `raftchaos run {shlex.quote(str(config.parent))}` runs all {len(files)} experiments, one after another.",
@@ -224,7 +226,7 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, sea
         ]
     data = {
         "files": [str(config), *map(str, files)],
-        "proxies": [proxy.written() for proxy in peer.proxies],
+        "proxies": [proxy.to_config() for proxy in peer.proxies],
         "commands": commands,
     }
-    show(output, data, plain("\n".join(lines)))
+    show(output, data, escape("\n".join(lines)))

@@ -12,77 +12,83 @@ import click
 from raftchaos.address import format_address
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
-from raftchaos.first_steps.dependencies import Dependency, dependencies, processes, sockets
-from raftchaos.first_steps.experiments import Healthy, read_dependency, read_status
-from raftchaos.first_steps.service import look, read_service
+from raftchaos.first_steps.dependencies import Dependency, find_socket_owners, rank_dependencies, sockets
+from raftchaos.first_steps.experiments import HealthCriteria, parse_dependency, parse_status
+from raftchaos.first_steps.service import observe_service, parse_service_location
 
 if TYPE_CHECKING:
-    from raftchaos.first_steps.service import Seen, Service
+    from raftchaos.first_steps.service import Service, ServiceObservation
 
 T = TypeVar("T")
 
 
-def ask_service() -> tuple[Service, Seen]:
+def prompt_service() -> tuple[Service, ServiceObservation]:
     """Prompt for the address of the service, and return the service with its current response.
 
     If an HTTP service has a problem, the prompt repeats until the user enters the same address twice.
     """
-    _say("1. Address of your service (URL or HOST:PORT). Choose a page that uses all its dependencies, such as /cart.")
+    _echo_stderr(
+        "1. Address of your service (URL or HOST:PORT). Choose a page that uses all its dependencies, such as /cart."
+    )
     previous_address = None
     while True:
-        entered = _asked("   address", read_service, previous_address)
-        service, response = asyncio.run(look(entered))
+        entered = _prompt("   address", parse_service_location, previous_address)
+        service, response = asyncio.run(observe_service(entered))
         description = (
             f"it returned {response.status} in {response.milliseconds:.0f} ms" if response.status else response.problem
         )
-        _say(f"   now: {description}")
-        address = format_address(entered.host, entered.port) if entered.guessed else entered.url
+        _echo_stderr(f"   now: {description}")
+        address = format_address(entered.host, entered.port) if entered.http_assumed else entered.url
         if not response.problem or not service.url or address == previous_address:
             return service, response
         previous_address = address
-        _say("   Correct the address, or start the service and press Enter.")
+        _echo_stderr("   Correct the address, or start the service and press Enter.")
 
 
-def ask_dependencies(service: Service) -> list[tuple[str, str]]:
+def prompt_dependencies(service: Service) -> list[tuple[str, str]]:
     """Prompt for the service's dependencies, suggesting its open connections. Returns names and addresses."""
     open_sockets = sockets()
-    port = service.port if service.here else 0
-    process_info = processes(open_sockets, port)
-    suggestions = dependencies(open_sockets, port, process_info.service, process_info.names, process_info.ours)
-    _say("2. What does it depend on?")
+    port = service.port if service.is_local else 0
+    process_info = find_socket_owners(open_sockets, port)
+    suggestions = rank_dependencies(
+        open_sockets, port, process_info.service_pids, process_info.names, process_info.raftchaos_pids
+    )
+    _echo_stderr("2. What does it depend on?")
     for number, dependency in enumerate(suggestions, 1):
-        user = "your service" if dependency.own else dependency.used_by
+        user = "your service" if dependency.used_by_service else dependency.used_by
         connection = f"{user} is connected" if user else ""
-        _say(f"   {number}  {dependency.address:<21} {dependency.service:<13} {connection}".rstrip())
+        _echo_stderr(f"   {number}  {dependency.address:<21} {dependency.service:<13} {connection}".rstrip())
     if not suggestions:
-        _say("   Nothing is connected now. Enter the addresses it uses, such as 127.0.0.1:6379 or db.example:5432.")
-    default = ",".join(str(number) for number, dependency in enumerate(suggestions, 1) if dependency.own)
+        _echo_stderr(
+            "   Nothing is connected now. Enter the addresses it uses, such as 127.0.0.1:6379 or db.example:5432."
+        )
+    default = ",".join(str(number) for number, dependency in enumerate(suggestions, 1) if dependency.used_by_service)
     label = "numbers, or HOST:PORT, with commas" if suggestions else "HOST:PORT, with commas"
-    return _asked(f"   {label}", lambda text: _chosen(text, suggestions), default or None)
+    return _prompt(f"   {label}", lambda text: _parse_selection(text, suggestions), default or None)
 
 
-def _chosen(text: str, suggestions: Sequence[Dependency]) -> list[tuple[str, str]]:
+def _parse_selection(text: str, suggestions: Sequence[Dependency]) -> list[tuple[str, str]]:
     """Parse a list of addresses and of numbers that refer to `suggestions`."""
     words = [word for word in re.split(r"[,\s]+", text) if word]
     if not words:
         raise UsageError("found nothing, expected at least one address")
     addresses_by_number = {str(number): dependency.address for number, dependency in enumerate(suggestions, 1)}
-    return [read_dependency(addresses_by_number.get(word, word)) for word in words]
+    return [parse_dependency(addresses_by_number.get(word, word)) for word in words]
 
 
-def ask_healthy(service: Service, response: Seen, status: str | None) -> Healthy:
+def prompt_health_criteria(service: Service, response: ServiceObservation, status: str | None) -> HealthCriteria:
     """Prompt for the status and the response time of a healthy service. `status` is the value of `--status`."""
-    _say("3. When is the service healthy?")
+    _echo_stderr("3. When is the service healthy?")
     if service.url and status is None:
         default_status = str(response.status) if 200 <= response.status < 400 else "2xx"
-        expected_status = _asked("   expected HTTP status", read_status, default_status)
+        expected_status = _prompt("   expected HTTP status", parse_status, default_status)
     else:
-        expected_status = read_status(status or "2xx")
+        expected_status = parse_status(status or "2xx")
     max_ms = click.prompt("   maximum response time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
-    return Healthy(expected_status, round(max_ms))
+    return HealthCriteria(expected_status, round(max_ms))
 
 
-def _asked(question: str, parse: Callable[[str], T], default: str | None = None) -> T:
+def _prompt(question: str, parse: Callable[[str], T], default: str | None = None) -> T:
     """Prompt until `parse` accepts the input, and return the parsed value."""
 
     def convert(text: Any) -> T:
@@ -95,5 +101,5 @@ def _asked(question: str, parse: Callable[[str], T], default: str | None = None)
     return answer
 
 
-def _say(text: str) -> None:
+def _echo_stderr(text: str) -> None:
     click.echo(text, err=True)

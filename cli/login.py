@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, addresses, contexts_file, write_context
+from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
 from raftchaos.cli.options import output_option
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 from raftchaos.errors import UsageError
 from raftchaos.files import read_text
 
 if TYPE_CHECKING:
-    from raftchaos.model.api.cluster import Status
+    from raftchaos.model.api.cluster import ClusterStatus
 
 
 @click.command("login")
@@ -59,21 +59,21 @@ def command(
 
     from raftchaos.client import Client, Credentials
 
-    peer_addresses = addresses(peers)
+    peer_addresses = require_addresses(peers)
     if certificate is not None and ca is None:
         raise UsageError(
             "found --certificate without --ca", hint="`raftchaos ca show --pem` on a peer's machine prints it"
         )
     certificate_path = certificate.absolute() if certificate is not None else None
-    token = _token(token_file) if certificate_path is None else ""
+    token = _read_token(token_file) if certificate_path is None else ""
     ca_pem = read_text(ca) if ca is not None else ""
 
-    async def verify_credentials() -> tuple[Credentials, Status]:
+    async def verify_credentials() -> tuple[Credentials, ClusterStatus]:
         credentials = replace(Credentials.of(token, ca_pem), certificate=certificate_path)
         if not ca_pem:
-            from raftchaos.client.ways import authorities_of
+            from raftchaos.client.ways import fetch_authority
 
-            pem = await authorities_of(peer_addresses[0], credentials.fingerprint)
+            pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)
             credentials = Credentials(credentials.token, authorities=pem.decode())
         async with Client(peer_addresses, credentials=credentials) as client:
             return credentials, await client.status()
@@ -81,10 +81,10 @@ def command(
     credentials, status = asyncio.run(verify_credentials())
     write_context(name, Login(peer_addresses, credentials.token, credentials.authorities, str(certificate_path or "")))
     data = {"name": name, "peers": peer_addresses, "cluster": status.cluster, "file": str(contexts_file())}
-    show(output, data, f"logged in to the cluster {plain(status.cluster)} at {plain(', '.join(peer_addresses))}")
+    show(output, data, f"logged in to the cluster {escape(status.cluster)} at {escape(', '.join(peer_addresses))}")
 
 
-def _token(file: Path | None) -> str:
+def _read_token(file: Path | None) -> str:
     """Read the token from `file`, the environment, a prompt or standard input, in that order."""
     if file is not None:
         return read_text(file).strip()

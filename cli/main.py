@@ -32,13 +32,13 @@ import click
 
 from raftchaos._version import VERSION
 from raftchaos.cli.error_text import complete_hint, format_error, usage_error
-from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
+from raftchaos.errors import HostEnvironmentError, InvalidDocument, RaftchaosError, UsageError
 from raftchaos.hints import DidYouMean, Hint, RunCommand
 
 EXIT_INTERRUPTED = 130  # Shells report 128 + SIGINT after Ctrl-C.
-OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
+EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
-FIRST: dict[str, str] = {
+COMMON_COMMANDS: dict[str, str] = {
     "init": "Write the first experiments for your service.",
     "peer": "Run a peer on this machine, alone or in a cluster.",
     "run": "Run experiments from files.",
@@ -52,7 +52,7 @@ FIRST: dict[str, str] = {
     "proxy": "List, add and remove the proxies of a peer.",
     "report": "Write the report of a finished task: HTML, Markdown, JUnit and others.",
 }
-MORE: dict[str, str] = {
+OTHER_COMMANDS: dict[str, str] = {
     "doctor": "Show what does not work on this machine, and how to fix it.",
     "exec": "Run a program whose HTTPS calls go through the proxies of the peer.",
     "node": "List, show, drain, promote and remove nodes; create a cluster from a survivor.",
@@ -74,10 +74,10 @@ MORE: dict[str, str] = {
     "version": "Show the version.",
     "demo": "Run a complete demonstration on this machine, in under a minute.",
 }
-COMMANDS = {**FIRST, **MORE}
+COMMANDS = {**COMMON_COMMANDS, **OTHER_COMMANDS}
 
 
-MEANT = {
+COMMAND_SYNONYMS = {
     "stop": RunCommand("to revert every fault at once", "raftchaos halt"),
     "start": RunCommand("to start an experiment", "raftchaos run FILE"),
 }
@@ -105,13 +105,13 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> object:
-        from raftchaos.cli.output import say, typed, typed_command
+        from raftchaos.cli.output import print_note, quoted_command, typed_command
 
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:  # While an experiment runs, `run` handles Ctrl-C itself.
             if ctx.obj and ctx.obj[0] == "run":
-                say(f"interrupted; to run it again: {typed()}")
+                print_note(f"interrupted; to run it again: {quoted_command()}")
             raise
         except InvalidDocument as error:
             if not error.has_specific_hint:
@@ -119,7 +119,7 @@ class LazyGroup(click.Group):
             raise
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for title, commands in (("Commands", FIRST), ("More", MORE)):
+        for title, commands in (("Commands", COMMON_COMMANDS), ("More", OTHER_COMMANDS)):
             with formatter.section(title):
                 formatter.write_dl(list(commands.items()))
 
@@ -128,8 +128,8 @@ def _unknown_command_hint(word: str) -> Hint:
     """Suggest a command for `word`: a synonym, a subcommand typed without its group, or a similar spelling."""
     from raftchaos.model.problems import spelling_hint
 
-    if word in MEANT:
-        return MEANT[word]
+    if word in COMMAND_SYNONYMS:
+        return COMMAND_SYNONYMS[word]
     context = click.Context(cli)
     subcommands = []
     for name in COMMANDS:
@@ -158,7 +158,7 @@ def cli() -> None:
     """
 
 
-def program() -> NoReturn:
+def run_and_exit() -> NoReturn:
     """Run `main` and exit without Python's finalization, which takes much of the time of a short command."""
     code = main()
     for stream in (sys.stdout, sys.stderr):
@@ -170,7 +170,7 @@ def program() -> NoReturn:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. User errors are printed on stderr, without a traceback."""
-    from raftchaos.cli.output import Harmless
+    from raftchaos.cli.output import SanitizedStream
 
     args = list(sys.argv[1:] if argv is None else argv)
     if args[:1] == ["help"]:
@@ -180,42 +180,42 @@ def main(argv: Sequence[str] | None = None) -> int:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="replace")  # The terminal's encoding may lack some characters.
-    safe_stdout = None if sys.stdout is None else Harmless(sys.stdout)
-    with contextlib.redirect_stdout(safe_stdout), contextlib.redirect_stderr(Harmless(sys.stderr)):
-        return _code(args)
+    safe_stdout = None if sys.stdout is None else SanitizedStream(sys.stdout)
+    with contextlib.redirect_stdout(safe_stdout), contextlib.redirect_stderr(SanitizedStream(sys.stderr)):
+        return _run_and_report(args)
 
 
-def _code(args: list[str]) -> int:
+def _run_and_report(args: list[str]) -> int:
     """Run a command, report its errors, and return its exit code."""
-    from raftchaos.cli.output import OutputClosed, OutputFailed, find_command
+    from raftchaos.cli.output import OutputClosedError, OutputFailedError, find_command
 
     try:
         try:
-            return _run(args)
-        except OutputFailed:
+            return _run_command(args)
+        except OutputFailedError:
             raise
         except RaftchaosError as error:
             command_path, _ = find_command(cli, args)
             error.hint = complete_hint(error, args, command_path)
-            return report(error, output=wanted_output(args))
-    except (OutputClosed, BrokenPipeError):
-        _forget_output()
-        return OUTPUT_CLOSED
-    except OutputFailed as error:
-        _forget_output()
-        return report(error, output="table")
+            return report_error(error, output=requested_output_format(args))
+    except (OutputClosedError, BrokenPipeError):
+        _discard_stdout()
+        return EXIT_OUTPUT_CLOSED
+    except OutputFailedError as error:
+        _discard_stdout()
+        return report_error(error, output="table")
 
 
-def _run(args: list[str]) -> int:
+def _run_command(args: list[str]) -> int:
     """Run a command and return its exit code. Errors of click and of file access become `RaftchaosError`."""
-    from raftchaos.cli.output import OutputFailed
+    from raftchaos.cli.output import OutputFailedError
 
     try:
         code = cli.main(args, prog_name="raftchaos", standalone_mode=False, obj=tuple(args))
         if sys.stdout is not None:
             sys.stdout.flush()
     except click.exceptions.NoArgsIsHelpError as error:
-        if wanted_output(args) == "table":  # A group was named without a subcommand, so its help is shown.
+        if requested_output_format(args) == "table":  # A group was named without a subcommand, so its help is shown.
             print(error.format_message(), file=sys.stderr)
             return UsageError.spec.exit_code
         raise UsageError("found no command") from None
@@ -224,20 +224,20 @@ def _run(args: list[str]) -> int:
     except (click.Abort, KeyboardInterrupt):
         return EXIT_INTERRUPTED
     except OSError as error:
-        if error.errno == errno.ENOSPC and _raised_by_writing(error):  # Click writes its help directly.
-            raise OutputFailed(f"the output could not be written to stdout: {error.strerror}") from error
+        if error.errno == errno.ENOSPC and _is_stdout_error(error):  # Click writes its help directly.
+            raise OutputFailedError(f"the output could not be written to stdout: {error.strerror}") from error
         if error.filename is None:
             raise
-        raise MachineUnusable(f"cannot use {error.filename}: {error.strerror}") from error
+        raise HostEnvironmentError(f"cannot use {error.filename}: {error.strerror}") from error
     return code if isinstance(code, int) else 0
 
 
-def _raised_by_writing(error: OSError) -> bool:
+def _is_stdout_error(error: OSError) -> bool:
     """Return whether the error came from writing to stdout, and not from a command's own work.
 
     That is the case if it was raised in click, which writes nothing else, in this module, or in the output module.
     """
-    from raftchaos.cli.output import Harmless
+    from raftchaos.cli.output import SanitizedStream
 
     innermost = error.__traceback__
     if innermost is None:
@@ -245,16 +245,16 @@ def _raised_by_writing(error: OSError) -> bool:
     while innermost.tb_next is not None:
         innermost = innermost.tb_next
     module_name = str(innermost.tb_frame.f_globals.get("__name__"))
-    return module_name.startswith(("click.", __name__, Harmless.__module__))
+    return module_name.startswith(("click.", __name__, SanitizedStream.__module__))
 
 
-def _forget_output() -> None:
+def _discard_stdout() -> None:
     """Redirect stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
     if sys.stdout is not None:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def report(error: RaftchaosError, *, output: str) -> int:
+def report_error(error: RaftchaosError, *, output: str) -> int:
     """Print an error on stderr and return its exit code. For JSON or YAML, also print a problem document."""
     from raftchaos.cli.output import show
 
@@ -266,7 +266,7 @@ def report(error: RaftchaosError, *, output: str) -> int:
     return error.spec.exit_code
 
 
-def wanted_output(args: Sequence[str]) -> str:
+def requested_output_format(args: Sequence[str]) -> str:
     """Return the requested output format: `json`, `yaml` or `table`.
 
     The raw arguments are scanned because an error may occur before click has parsed them.
@@ -281,4 +281,4 @@ def wanted_output(args: Sequence[str]) -> str:
 
 
 if __name__ == "__main__":
-    program()
+    run_and_exit()

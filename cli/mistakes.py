@@ -10,43 +10,43 @@ import contextlib
 from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING
 
-from raftchaos.address import instead
-from raftchaos.cli.output import harmless
-from raftchaos.cli.unused import unused
+from raftchaos.address import describe_address_change
+from raftchaos.cli.output import sanitize
+from raftchaos.cli.unused import unused_proxy_warnings
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.runs import TOUCHED
+from raftchaos.model.runs import TOUCHED_COUNTER
 from raftchaos.model.statuses import ReasonCategory, Verdict
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.tasks import TaskView
 
-_Failures = dict[tuple[str, str], int]
+_UpstreamErrors = dict[tuple[str, str], int]
 """The number of failed upstream connections, by proxy name and upstream address."""
 
 
-async def with_corrections(client: Client, work: Awaitable[None], finished: Sequence[TaskView]) -> list[str]:
+async def collect_corrections(client: Client, work: Awaitable[None], finished: Sequence[TaskView]) -> list[str]:
     """Await `work`, which runs tasks and appends them to `finished`, and return hints for the inconclusive ones."""
-    initial_errors = asyncio.create_task(_failures(client))
+    initial_errors = asyncio.create_task(_fetch_upstream_errors(client))
     try:
         await work
         corrections = [line for view in finished for line in await _corrections(client, view, initial_errors)]
     finally:
         initial_errors.cancel()
-    return [harmless(line) for line in dict.fromkeys(corrections)]
+    return [sanitize(line) for line in dict.fromkeys(corrections)]
 
 
-async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable[_Failures]) -> list[str]:
+async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable[_UpstreamErrors]) -> list[str]:
     """Return what the user should correct if the task was inconclusive."""
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
         with contextlib.suppress(RaftchaosError):
-            if proxy_hints := await unused(client, view) or await _bypassed(client, view):
+            if proxy_hints := await unused_proxy_warnings(client, view) or await _bypassed_proxy_hints(client, view):
                 return proxy_hints
         return ["the fault touched nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
     if category is ReasonCategory.NOT_WELL:
         errors_before = await initial_errors
-        errors_after = await _failures(client)
+        errors_after = await _fetch_upstream_errors(client)
         unreachable = [proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)]
         proxy_hints = [
             f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in unreachable
@@ -55,21 +55,23 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     return []
 
 
-async def _bypassed(client: Client, view: TaskView) -> list[str]:
+async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
     """Return a hint for each proxy whose fault affected nothing and which had a client recently but has none now."""
     ineffective_steps = (
-        step for step in view.steps if not any(effect.get(TOUCHED) for run in step.runs for effect in run.effects)
+        step
+        for step in view.steps
+        if not any(effect.get(TOUCHED_COUNTER) for run in step.runs for effect in run.effects)
     )
     proxy_names = [name for step in ineffective_steps for fault in step.faults for name in fault.common.proxies]
     return [
         f"the fault at the proxy {proxy.name} touched nothing: point your service at "
-        f"{instead(proxy.listen, proxy.upstream)}, and probe a page that needs it"
+        f"{describe_address_change(proxy.listen, proxy.upstream)}, and probe a page that needs it"
         for proxy in await client.proxies()
         if proxy.name in proxy_names and not (proxy.stats and proxy.stats.active) and not proxy.own_certificate
     ]
 
 
-async def _failures(client: Client) -> _Failures:
+async def _fetch_upstream_errors(client: Client) -> _UpstreamErrors:
     """Return the upstream errors of each proxy, or nothing if the request fails. The verdict does not need them."""
     with contextlib.suppress(RaftchaosError):
         proxies = await client.proxies()

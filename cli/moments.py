@@ -6,26 +6,28 @@ from datetime import UTC, datetime
 
 from raftchaos.errors import UsageError
 
-_LATEST = 1e11  # Larger numbers are milliseconds: this is the year 5138 in seconds, and 1973 in milliseconds.
+_MAX_EPOCH_SECONDS = (
+    1e11  # Larger numbers are milliseconds: this is the year 5138 in seconds, and 1973 in milliseconds.
+)
 
 
-def read_time(text: str) -> float:
+def parse_timestamp(text: str) -> float:
     """Parse a timestamp into seconds since the epoch. The default time zone is UTC. Raises `ValueError`."""
     try:
         number = float(text)
     except ValueError:
         moment = datetime.fromisoformat(text)
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
-    seconds = number if abs(number) < _LATEST else number / 1000
-    if not abs(seconds) < _LATEST:
+    seconds = number if abs(number) < _MAX_EPOCH_SECONDS else number / 1000
+    if not abs(seconds) < _MAX_EPOCH_SECONDS:
         raise ValueError(text)
     return seconds
 
 
-def moment_of(text: str | None, option: str) -> float | None:
+def parse_time_option(text: str | None, option: str) -> float | None:
     """Parse the timestamp of an optional command-line option. Raises `UsageError` that names the option."""
     try:
-        return None if text is None else read_time(text)
+        return None if text is None else parse_timestamp(text)
     except ValueError:
         raise UsageError(
             f"found {option} {text!r}, expected ISO 8601 (2026-01-31T10:00:00Z) or seconds since the epoch"

@@ -16,22 +16,22 @@ if TYPE_CHECKING:
     from raftchaos.client import Client
 
 T = TypeVar("T")
-_PATIENCE: Final = 1.5
+_COMPLETION_TIMEOUT_SECONDS: Final = 1.5
 """The longest time that the user has to wait after pressing Tab."""
 
 
-async def by_id(client: Client, task: str, request: Callable[[str], Awaitable[T]]) -> T:
+async def with_task_id(client: Client, task: str, request: Callable[[str], Awaitable[T]]) -> T:
     """Call `request` with `task`. If no task has that ID, expand it with `expand_task_id` and try again."""
     try:
         return await request(task)
     except NotFound:
-        task_id = await whole_id(client, task)
+        task_id = await expand_task_id(client, task)
         if task_id == task:
             raise
         return await request(task_id)
 
 
-async def whole_id(client: Client, task: str) -> str:
+async def expand_task_id(client: Client, task: str) -> str:
     """Expand an experiment's name to the ID of its newest task, or a prefix to the ID of a recent task.
 
     Returns `task` unchanged if nothing matches.
@@ -41,7 +41,7 @@ async def whole_id(client: Client, task: str) -> str:
     """
     if not task:  # An unset variable in a script would be a prefix of every ID.
         return task
-    rows = (await client.tasks(limit=limits.PAGE)).tasks
+    rows = (await client.tasks(limit=limits.MAX_PAGE_SIZE)).tasks
     if same_name := [row for row in rows if row.name == task]:
         return max(same_name, key=lambda row: row.submitted_ms).id
     task_ids = [row.id for row in rows]
@@ -55,21 +55,21 @@ async def whole_id(client: Client, task: str) -> str:
     return matches[0]
 
 
-def completed(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Callable[..., list[str]]:
+def _completer(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Callable[..., list[str]]:
     """Return a shell completion callback for the names that `fetch_names` gets from a peer.
 
     The callback offers nothing if no peer responds in time.
     """
 
     def complete(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-        from raftchaos.cli.connection import ask
+        from raftchaos.cli.connection import call_peer
 
         async def request(client: Client) -> Iterable[str]:
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_COMPLETION_TIMEOUT_SECONDS):
                 return await fetch_names(client)
 
         try:
-            names = ask(context.params.get("peers") or DEFAULT_API, request, warn_if_stale=False)
+            names = call_peer(context.params.get("peers") or DEFAULT_API, request, warn_if_stale=False)
         except (RaftchaosError, TimeoutError, OSError):
             return []
         return [name for name in names if name.startswith(incomplete)]
@@ -77,36 +77,36 @@ def completed(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Call
     return complete
 
 
-async def _tasks(client: Client) -> list[str]:
-    return [task.id for task in (await client.tasks(limit=limits.PAGE)).tasks]
+async def _task_ids(client: Client) -> list[str]:
+    return [task.id for task in (await client.tasks(limit=limits.MAX_PAGE_SIZE)).tasks]
 
 
-async def _nodes(client: Client) -> list[str]:
+async def _node_names(client: Client) -> list[str]:
     return [node.name for node in await client.nodes()]
 
 
-async def _proxies(client: Client) -> list[str]:
+async def _proxy_names(client: Client) -> list[str]:
     return [proxy.name for proxy in await client.proxies()]
 
 
-def fault_types(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
+def complete_fault_type(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     """Complete the name of a fault type, without calling a peer."""
     from raftchaos.model.faults import FAULTS
 
     return [name for name in FAULTS if name.startswith(incomplete)]
 
 
-async def _schedules(client: Client) -> list[str]:
+async def _schedule_names(client: Client) -> list[str]:
     return [schedule.name for schedule in await client.schedules()]
 
 
-async def _tokens(client: Client) -> list[str]:
+async def _token_names(client: Client) -> list[str]:
     response = await client.tokens()
     return [*(token.name for token in response.tokens), *(token.id for token in response.join_tokens)]
 
 
-TASKS: Final[Any] = completed(_tasks)
-NODES: Final[Any] = completed(_nodes)
-PROXIES: Final[Any] = completed(_proxies)
-SCHEDULES: Final[Any] = completed(_schedules)
-TOKENS: Final[Any] = completed(_tokens)
+complete_task: Final[Any] = _completer(_task_ids)
+complete_node: Final[Any] = _completer(_node_names)
+complete_proxy: Final[Any] = _completer(_proxy_names)
+complete_schedule: Final[Any] = _completer(_schedule_names)
+complete_token: Final[Any] = _completer(_token_names)

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.cli.connection import ask
-from raftchaos.cli.names import NODES
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.names import complete_node
 from raftchaos.cli.nodes_table import nodes_table
-from raftchaos.cli.options import Noun, client_options
-from raftchaos.cli.output import builtins, plain, show, spaced, table, value_words
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.cli.survivor import force_new_cluster_command
 from raftchaos.errors import UsageError
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.cluster import NodeView
 
-_LOOK: Final = 0.5
-NAME = click.argument("name", metavar="NAME", shell_complete=NODES)
+_DRAIN_POLL_SECONDS: Final = 0.5
+NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
 
 
-@click.group("node", cls=Noun)
+@click.group("node", cls=CommandGroup)
 def command() -> None:
     """List, show, drain, promote and remove nodes; create a cluster from a survivor."""
 
@@ -40,12 +40,12 @@ def list_(peers: str, output: str) -> None:
     Example:
       raftchaos node list -o json
     """
-    nodes = ask(peers, lambda client: client.nodes())
+    nodes = call_peer(peers, lambda client: client.nodes())
     show(output, {"nodes": nodes}, nodes_table(nodes))
 
 
 @command.command("show")
-@NAME
+@NODE_ARGUMENT
 @client_options
 def show_(name: str, peers: str, output: str) -> None:
     """Show everything about the node NAME.
@@ -54,16 +54,16 @@ def show_(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos node show node-2
     """
-    node = ask(peers, lambda client: client.node(name))
+    node = call_peer(peers, lambda client: client.node(name))
     rows = table("", "")
     rows.show_header = False
-    for key, value in builtins(node).items():
-        rows.add_row(plain(spaced(key)), plain(value_words(value)))
+    for key, value in to_builtins(node).items():
+        rows.add_row(escape(split_camel_case(key)), escape(format_value(value)))
     show(output, node, rows)
 
 
 @command.command("drain")
-@NAME
+@NODE_ARGUMENT
 @click.option("--undo", is_flag=True, help="Allow new runs again.")
 @click.option("--wait", is_flag=True, help="Return when its last run has ended, so that its peer can be stopped.")
 @client_options
@@ -83,22 +83,22 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
             return await client.undrain(name)
         node = await client.drain(name)
         while wait and node.live_runs:
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_DRAIN_POLL_SECONDS)
             node = await client.node(name)
         return node
 
-    node = ask(peers, request)
+    node = call_peer(peers, request)
     if undo:
         allowance = "runs again"
     elif wait:
         allowance = "no new runs, and has no active runs"
     else:
         allowance = "no new runs"
-    show(output, node, f"{plain(name)} accepts {allowance}")
+    show(output, node, f"{escape(name)} accepts {allowance}")
 
 
 @command.command("promote")
-@NAME
+@NODE_ARGUMENT
 @client_options
 def promote(name: str, peers: str, output: str) -> None:
     """Make the observer NAME a voter. Refused if there are seven voters.
@@ -107,11 +107,11 @@ def promote(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos node promote node-8
     """
-    show(output, ask(peers, lambda client: client.promote(name)), f"{plain(name)} votes")
+    show(output, call_peer(peers, lambda client: client.promote(name)), f"{escape(name)} votes")
 
 
 @command.command("remove")
-@NAME
+@NODE_ARGUMENT
 @client_options
 def remove(name: str, peers: str, output: str) -> None:
     """Remove the node NAME from the cluster. Refused while it is alive and has runs; drain it first.
@@ -127,8 +127,8 @@ def remove(name: str, peers: str, output: str) -> None:
         await client.remove_node(name)
         return had_failed
 
-    lines = [f"{plain(name)} is no longer a member of the cluster"]
-    had_failed = ask(peers, remove_node)
+    lines = [f"{escape(name)} is no longer a member of the cluster"]
+    had_failed = call_peer(peers, remove_node)
     if had_failed:
         lines.append(
             "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"

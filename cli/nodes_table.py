@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftchaos.cli.output import plain, table, word
+from raftchaos.cli.output import colorize, escape, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.output import TableContent
@@ -21,15 +21,15 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
         role = "leader" if node.leader else node.role or "-"
         entries = "entry" if node.behind == 1 else "entries"
         behind = f" ({node.behind} log {entries} behind)" if node.behind else ""
-        status = word(node.status) + (f", {word('drained')}" if node.drained else "")
+        status = colorize(node.status) + (f", {colorize('drained')}" if node.drained else "")
         labels = ", ".join(f"{key}={value}" for key, value in sorted(node.labels.items()))
         rows.add_row(
-            plain(node.name),
-            status + (f" ({plain('; '.join(node.reasons))})" if node.reasons else ""),
-            word(role) + behind,
-            plain(node.api_address),
-            plain(labels),
-            plain(", ".join(node.proxies)),
+            escape(node.name),
+            status + (f" ({escape('; '.join(node.reasons))})" if node.reasons else ""),
+            colorize(role) + behind,
+            escape(node.api_address),
+            escape(labels),
+            escape(", ".join(node.proxies)),
             str(len(node.live_runs)),
         )
     return rows

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.options import Noun, peer_option
+from raftchaos.cli.options import CommandGroup, peer_option
 
 
-@click.group("operator", cls=Noun)
+@click.group("operator", cls=CommandGroup)
 def command() -> None:
     """Run experiments that are defined as Kubernetes resources."""
 
@@ -22,9 +22,9 @@ def crds_command() -> None:
     Example:
       raftchaos operator crds | kubectl apply -f -
     """
-    from raftchaos.operator.crds import as_yaml, crds
+    from raftchaos.operator.crds import as_yaml, build_crds
 
-    print(as_yaml(crds()), end="")
+    print(as_yaml(build_crds()), end="")
 
 
 @command.command("run")
@@ -98,14 +98,14 @@ def run_command(
     from raftchaos.client import Client
     from raftchaos.kubernetes import SERVICE_ACCOUNT
     from raftchaos.logs import set_up
-    from raftchaos.model.names import PROTECTED
-    from raftchaos.operator.bounds import Bounds
+    from raftchaos.model.names import SYSTEM_NAMESPACES
+    from raftchaos.operator.bounds import OperatorPolicy
     from raftchaos.operator.main import OperatorSettings, run_operator
 
     blast_radius = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None
     }
-    bounds = Bounds(frozenset((*PROTECTED, *protected)), blast_radius)
+    bounds = OperatorPolicy(frozenset((*SYSTEM_NAMESPACES, *protected)), blast_radius)
     settings = OperatorSettings(namespaces, url, account or SERVICE_ACCOUNT, listen, certificate, bounds)
     peer_addresses, credentials = credentials_for(peers)
 

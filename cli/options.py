@@ -13,22 +13,24 @@ from raftchaos.address import DEFAULT_API, INSECURE
 from raftchaos.cli import PEER_VARIABLE
 from raftchaos.errors import UsageError
 
-_UNITS: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
-_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
+_SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
+_DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-SHORT: Final = {"ls": "list", "rm": "remove", "recover": "revert"}
+SUBCOMMAND_ALIASES: Final = {"ls": "list", "rm": "remove", "recover": "revert"}
 """Subcommand names that users type out of habit, with the subcommands that they stand for."""
 
 
-class Noun(click.Group):
+class CommandGroup(click.Group):
     """A group of subcommands that accepts aliases and suggests corrections for misspelled names."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return the subcommand with this name or alias."""
-        return super().get_command(ctx, cmd_name) or super().get_command(ctx, SHORT.get(cmd_name, cmd_name))
+        return super().get_command(ctx, cmd_name) or super().get_command(
+            ctx, SUBCOMMAND_ALIASES.get(cmd_name, cmd_name)
+        )
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -48,13 +50,13 @@ class Noun(click.Group):
             )
 
 
-def span(text: str) -> float:
+def duration_seconds(text: str) -> float:
     """Parse a duration such as 90, 90s, 1m30s, 1.5m, 12h or 30d into seconds, as the `type` of an option."""
-    parts = _PART.findall(str(text))
-    unparsed = _PART.sub("", str(text))
-    if unparsed or not parts or any(unit not in _UNITS for _, unit in parts):
+    parts = _DURATION_PART.findall(str(text))
+    unparsed = _DURATION_PART.sub("", str(text))
+    if unparsed or not parts or any(unit not in _SECONDS_PER_UNIT for _, unit in parts):
         raise click.BadParameter(f"found {text!r}, expected seconds, or a number with a unit such as 30s, 5m or 12h")
-    return float(sum(float(count) * _UNITS[unit] for count, unit in parts))
+    return float(sum(float(count) * _SECONDS_PER_UNIT[unit] for count, unit in parts))
 
 
 class Milliseconds(click.FloatRange):
@@ -63,13 +65,13 @@ class Milliseconds(click.FloatRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Convert the value to milliseconds and check its range."""
         try:
-            seconds = span(f"{value}ms" if str(value)[-1:].isdigit() else value)
+            seconds = duration_seconds(f"{value}ms" if str(value)[-1:].isdigit() else value)
         except click.BadParameter:
             self.fail(f"found {value!r}, expected milliseconds, such as 300", param, ctx)
         return super().convert(round(seconds * 1000, 9), param, ctx)
 
 
-def value_of(text: str) -> Any:
+def parse_value(text: str) -> Any:
     """Parse a value as JSON, or return it as a string if it is not valid JSON."""
     try:
         return json.loads(text)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     import rich.table
     from rich.console import Console, RenderableType
 
-STYLES = {
+STATUS_STYLES = {
     "ok": "green",
     "limited": "yellow",
     "active": "green",
@@ -54,8 +54,8 @@ STYLES = {
     "revertFailed": "bold red",
 }
 
-_NUMBER = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
-_COMMANDS = {
+_YAML_NUMBER_PATTERN = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
+_CONTROL_ESCAPES = {
     code_point: f"\\u{code_point:04x}"  # JSON uses the same notation.
     for first, last in ((0, 8), (0x0B, 0x1F), (0x7F, 0x9F), (0x200E, 0x200F), (0x202A, 0x202E), (0x2066, 0x2069))
     for code_point in range(first, last + 1)
@@ -63,15 +63,15 @@ _COMMANDS = {
 """Escape sequences for terminal control characters and for Unicode's bidirectional formatting characters."""
 UNLIMITED_WIDTH = 1_000_000
 """The width of a pipe or file, in which nothing should be wrapped or truncated."""
-ASKED = "raftchaos.asked"
+PEERS_META_KEY = "raftchaos.asked"
 """The key in click's `Context.meta` for the value of `--peer`. It is set only if that differs from the default."""
 
 
-class OutputClosed(Exception):
+class OutputClosedError(Exception):
     """The reader of stdout has closed its end of the pipe."""
 
 
-class OutputFailed(RaftchaosError):
+class OutputFailedError(RaftchaosError):
     """Writing to stdout failed, because the disk is full or stdout was closed at startup."""
 
     spec = ErrorSpec("output-failed", 500, 5, False, "send the output elsewhere; the command itself was carried out")
@@ -87,7 +87,7 @@ class TableContent:
     def __init__(self, columns: Sequence[str], right: Sequence[str], no_wrap: Sequence[str]) -> None:
         self.columns = columns
         self.right = right
-        self.firm = no_wrap
+        self.no_wrap = no_wrap
         self.title: str | None = None
         self.show_header = True
         self._rows: list[tuple[str, ...]] = []
@@ -118,7 +118,7 @@ class TableContent:
                 name,
                 justify="right" if name in self.right else "left",
                 overflow="fold",
-                no_wrap=name in self.right or name in self.firm,
+                no_wrap=name in self.right or name in self.no_wrap,
             )
         for row in self._rows:
             rich_table.add_row(*row)
@@ -136,7 +136,7 @@ def table(*columns: str, right: Sequence[str] = (), no_wrap: Sequence[str] = ())
     return TableContent(columns, right, no_wrap)
 
 
-class Harmless:
+class SanitizedStream:
     """A wrapper for a text stream that escapes control characters, so that text cannot control the terminal."""
 
     def __init__(self, stream: TextIO) -> None:
@@ -144,31 +144,31 @@ class Harmless:
 
     def write(self, text: str) -> int:
         """Write `text` with its control characters escaped."""
-        return self.stream.write(harmless(text))
+        return self.stream.write(sanitize(text))
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.stream, name)
 
 
-def obeying(stream: TextIO) -> TextIO:
+def raw_stream(stream: TextIO) -> TextIO:
     """Return the stream beneath a `SanitizedStream`, for styled output. Untrusted text must be escaped first."""
-    return stream.stream if isinstance(stream, Harmless) else stream
+    return stream.stream if isinstance(stream, SanitizedStream) else stream
 
 
-def redraws(stream: TextIO | None) -> bool:
+def can_redraw(stream: TextIO | None) -> bool:
     """Return whether the stream is a terminal that can redraw. Emacs's shell and CI consoles cannot."""
     return stream is not None and stream.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
 
 
 def emit(text: str, *, styled: bool = False) -> None:
     """Write `text` to stdout, ending with a newline. With `styled`, its ANSI sequences are not escaped."""
-    with stdout() as stream:
-        target = obeying(stream) if styled else stream
+    with checked_stdout() as stream:
+        target = raw_stream(stream) if styled else stream
         target.write(text if text.endswith("\n") else text + "\n")
 
 
 @contextlib.contextmanager
-def stdout() -> Iterator[TextIO]:
+def checked_stdout() -> Iterator[TextIO]:
     """Yield stdout, and flush it at the end of the block.
 
     Raises:
@@ -176,17 +176,17 @@ def stdout() -> Iterator[TextIO]:
         OutputFailed: Writing failed for another reason.
     """
     if sys.stdout is None:
-        raise OutputFailed("stdout is closed, so the output cannot be shown")
+        raise OutputFailedError("stdout is closed, so the output cannot be shown")
     try:
         yield sys.stdout
         sys.stdout.flush()
     except BrokenPipeError:
-        raise OutputClosed from None
+        raise OutputClosedError from None
     except OSError as error:
-        raise OutputFailed(f"the output could not be written to stdout: {error.strerror}") from error
+        raise OutputFailedError(f"the output could not be written to stdout: {error.strerror}") from error
 
 
-def builtins(data: Any) -> Any:
+def to_builtins(data: Any) -> Any:
     """Convert API objects, also nested ones, into dicts and lists with the API's field names."""
     import msgspec
 
@@ -203,7 +203,7 @@ def as_yaml(documents: Sequence[Any]) -> str:
     Dumper.add_representer(
         str,
         lambda dumper, text: dumper.represent_scalar(
-            "tag:yaml.org,2002:str", text, style="'" if re.fullmatch(_NUMBER, text) else None
+            "tag:yaml.org,2002:str", text, style="'" if re.fullmatch(_YAML_NUMBER_PATTERN, text) else None
         ),
     )
     return str(yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=100))
@@ -212,19 +212,19 @@ def as_yaml(documents: Sequence[Any]) -> str:
 def show(output: str, data: Any, *parts: RenderableType) -> None:
     """Print a command's result: `data` if `output` is `json` or `yaml`, and otherwise the lines and tables `parts`."""
     if output == "json":
-        emit(json.dumps(builtins(data), indent=2, ensure_ascii=False))
+        emit(json.dumps(to_builtins(data), indent=2, ensure_ascii=False))
     elif output == "yaml":
         import yaml
 
-        emit(yaml.safe_dump(builtins(data), sort_keys=False, allow_unicode=True))
+        emit(yaml.safe_dump(to_builtins(data), sort_keys=False, allow_unicode=True))
     else:
         render(*parts)
 
 
-def say(text: str) -> None:
+def print_note(text: str) -> None:
     """Print a message that is not part of the result on stderr, ignoring write errors."""
     with contextlib.suppress(OSError):
-        print(leading(text), file=sys.stderr, flush=True)
+        print(add_peer_option(text), file=sys.stderr, flush=True)
 
 
 def typed_arguments() -> tuple[str, ...]:
@@ -237,10 +237,10 @@ def typed_command() -> str:
     """Return the command line that the user typed, quoted for a shell."""
     import shlex
 
-    return harmless(shlex.join(["raftchaos", *typed_arguments()]))
+    return sanitize(shlex.join(["raftchaos", *typed_arguments()]))
 
 
-def typed() -> str:
+def quoted_command() -> str:
     """Return `typed_command` in backticks, for use in a sentence."""
     return f"`{typed_command()}`"
 
@@ -277,7 +277,7 @@ def text_with_peer(root: click.Command, text: str, peers: str) -> str:
     return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", lambda match: command_with_peer(root, match[0], peers), text)
 
 
-def leading(text: str, escape_peers: Callable[[str], str] = str) -> str:
+def add_peer_option(text: str, escape_peers: Callable[[str], str] = str) -> str:
     """Add the current command's `--peer` option to the commands that `text` quotes in backticks.
 
     Args:
@@ -287,18 +287,18 @@ def leading(text: str, escape_peers: Callable[[str], str] = str) -> str:
     if "`raftchaos " not in text:
         return text
     context = click.get_current_context(silent=True)
-    if context is None or ASKED not in context.meta:
+    if context is None or PEERS_META_KEY not in context.meta:
         return text
-    return text_with_peer(context.find_root().command, text, escape_peers(context.meta[ASKED]))
+    return text_with_peer(context.find_root().command, text, escape_peers(context.meta[PEERS_META_KEY]))
 
 
 def render(*parts: RenderableType) -> None:
     """Print tables and lines: in color on a terminal, and otherwise as plain text that is neither wrapped nor cut."""
     parts = tuple("none" if isinstance(part, TableContent) and not part.row_count else part for part in parts)
-    parts = tuple(leading(part, plain) if isinstance(part, str) else part for part in parts)
+    parts = tuple(add_peer_option(part, escape) if isinstance(part, str) else part for part in parts)
     if all(isinstance(part, str) for part in parts):
-        color = redraws(sys.stdout) and "NO_COLOR" not in os.environ
-        text = "\n".join(render_markup(harmless(str(part)), color=color) for part in parts)
+        color = can_redraw(sys.stdout) and "NO_COLOR" not in os.environ
+        text = "\n".join(render_markup(sanitize(str(part)), color=color) for part in parts)
     else:
         text = _render_with_rich(parts)
     lines = [line.rstrip() for line in text.strip("\n").splitlines()]
@@ -324,12 +324,12 @@ def _render_with_rich(parts: Sequence[RenderableType]) -> str:
     )
     for part in parts:
         if isinstance(part, TableContent) and console.width < UNLIMITED_WIDTH:
-            part = fitted(part.__rich__(), console)
+            part = fit_to_terminal(part.__rich__(), console)
         console.print(part)
     return buffer.getvalue()
 
 
-def fitted(rows: rich.table.Table, console: Console) -> rich.table.Table:
+def fit_to_terminal(rows: rich.table.Table, console: Console) -> rich.table.Table:
     """Size the columns so that no word is broken, because users copy values such as addresses.
 
     If the terminal is too narrow for that, return a two-column table with one line for each value instead.
@@ -360,57 +360,57 @@ def output_width() -> int:
     return shutil.get_terminal_size().columns
 
 
-def word(value: Any) -> str:
+def colorize(value: Any) -> str:
     """Return the markup for a status word in its color."""
     text = "-" if value in (None, "") else str(value)
-    style = STYLES.get(text)
-    return f"[{style}]{plain(text)}[/]" if style else plain(text)
+    style = STATUS_STYLES.get(text)
+    return f"[{style}]{escape(text)}[/]" if style else escape(text)
 
 
-def harmless(text: str) -> str:
+def sanitize(text: str) -> str:
     """Escape the control characters in untrusted text, so that it cannot control the terminal."""
-    return text.translate(_COMMANDS)
+    return text.translate(_CONTROL_ESCAPES)
 
 
-def plain(value: Any) -> str:
+def escape(value: Any) -> str:
     """Return markup that displays an untrusted value literally, or `-` if the value is empty."""
-    return "-" if value is None or value == "" else escape_markup(harmless(str(value)))
+    return "-" if value is None or value == "" else escape_markup(sanitize(str(value)))
 
 
-def spaced(name: str) -> str:
+def split_camel_case(name: str) -> str:
     """Convert a camelCase field name into words: `liveRuns` becomes `live runs`."""
     return "".join(f" {letter.lower()}" if letter.isupper() else letter for letter in name)
 
 
-def value_words(value: Any) -> str:
+def format_value(value: Any) -> str:
     """Format a document's value for people, without needless decimals and without brackets."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float):
         return f"{value:.15g}"
     if isinstance(value, list | tuple):
-        return ", ".join(value_words(element) for element in value)
+        return ", ".join(format_value(element) for element in value)
     if isinstance(value, dict):
-        return ", ".join(f"{key}={value_words(element)}" for key, element in sorted(value.items()))
+        return ", ".join(f"{key}={format_value(element)}" for key, element in sorted(value.items()))
     return "" if value is None else str(value)
 
 
-def moment(seconds: float) -> str:
+def format_utc(seconds: float) -> str:
     """Format seconds since the epoch as a date and time in UTC."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%SZ")
 
 
-def local(wall_ms: float) -> str:
+def format_local(wall_ms: float) -> str:
     """Format milliseconds since the epoch as a date and time in the local time zone."""
     return datetime.fromtimestamp(wall_ms / 1000).astimezone().strftime("%Y-%m-%d %H:%M %Z")
 
 
-def ago(wall_ms: int | float | None, now_ms: float) -> str:
+def format_age(wall_ms: int | float | None, now_ms: float) -> str:
     """Format the time since `wall_ms` approximately, such as `12 s` or `3 min`, or as `-` if it is unset."""
-    return roughly(max(0.0, (now_ms - wall_ms) / 1000)) if wall_ms else "-"
+    return format_duration(max(0.0, (now_ms - wall_ms) / 1000)) if wall_ms else "-"
 
 
-def roughly(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration in the largest unit of which it has at least two: seconds, minutes, hours or days."""
     for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
         if seconds < limit:

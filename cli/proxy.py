@@ -6,14 +6,14 @@ from pathlib import Path
 
 import click
 
-from raftchaos.address import parse_address, parse_ports, parse_service
-from raftchaos.cli.connection import ask
-from raftchaos.cli.names import PROXIES
-from raftchaos.cli.options import Noun, client_options
-from raftchaos.cli.output import plain, show, table
+from raftchaos.address import parse_address, parse_port_range, parse_service
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.names import complete_proxy
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.output import escape, show, table
 
 
-@click.group("proxy", cls=Noun)
+@click.group("proxy", cls=CommandGroup)
 def command() -> None:
     """List, add and remove the proxies of a peer: the first that --peer names."""
 
@@ -27,7 +27,7 @@ def list_(peers: str, output: str) -> None:
     Example:
       raftchaos proxy list --peer 127.0.0.1:7482
     """
-    proxies = ask(peers, lambda client: client.proxies())
+    proxies = call_peer(peers, lambda client: client.proxies())
     counter_columns = ["connections", "open", "requests", "unreachable"]
     rows = table("node", "proxy", "listens on", "upstream", *counter_columns, right=counter_columns)
     for proxy in proxies:
@@ -37,14 +37,14 @@ def list_(peers: str, output: str) -> None:
             ]
         else:
             counters = ["-"] * len(counter_columns)
-        rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
+        rows.add_row(*map(escape, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
     certificate_warnings = [
-        f"clients refused the certificate of {plain(proxy.name)} {count} {'times' if count > 1 else 'time'}; "
+        f"clients refused the certificate of {escape(proxy.name)} {count} {'times' if count > 1 else 'time'}; "
         f"connections passed through encrypted: {proxy.stats.unread}"
         for proxy in proxies
         if proxy.stats and (count := proxy.stats.distrusted)
     ]
-    problems = [plain(f"{proxy.name}: {problem}") for proxy in proxies for problem in proxy.problems]
+    problems = [escape(f"{proxy.name}: {problem}") for proxy in proxies for problem in proxy.problems]
     show(output, {"proxies": proxies}, rows, *certificate_warnings, *problems)
 
 
@@ -97,13 +97,13 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     parse_address(listen, what="LISTEN", any_port=True)
     parse_service(upstream, what="UPSTREAM")
     if cluster:
-        parse_ports(cluster, what="--cluster")
-    proxy = ask(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **tls_options))
-    message = f"{plain(proxy.node)} relays {plain(proxy.listen)} to {plain(proxy.upstream)} as {plain(name)}"
+        parse_port_range(cluster, what="--cluster")
+    proxy = call_peer(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **tls_options))
+    message = f"{escape(proxy.node)} relays {escape(proxy.listen)} to {escape(proxy.upstream)} as {escape(name)}"
     if proxy.own_certificate:
         message += ", for programs that `raftchaos exec -- COMMAND` starts"
     if cluster:
-        message += f"; the servers that it announces get {plain(cluster)}, as {plain(name)}-1 and so on"
+        message += f"; the servers that it announces get {escape(cluster)}, as {escape(name)}-1 and so on"
     show(output, proxy, message)
 
 
@@ -136,18 +136,25 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     """
     from raftchaos.files import read_bytes
     from raftchaos.identity import pod_certificates
-    from raftchaos.identity.certificates import host_names, pem_of, split
-    from raftchaos.subprocesses.elsewhere import machine_stores, write_stores
+    from raftchaos.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
+    from raftchaos.subprocesses.elsewhere import system_ca_bundles, write_trust_stores
 
-    host_names(hosts)
-    trusted_pem = Path(machine_stores()[0]).read_bytes() + b"\n"
-    trusted_pem += b"".join(pem_of(certificate) for file in files for certificate in split(read_bytes(file), str(file)))
-    write_stores(volume / pod_certificates.TRUSTED, trusted_pem + pod_certificates.make(volume, hosts, trusted_pem))
+    subject_alt_names(hosts)
+    trusted_pem = Path(system_ca_bundles()[0]).read_bytes() + b"\n"
+    trusted_pem += b"".join(
+        certificate_to_pem(certificate)
+        for file in files
+        for certificate in load_certificates(read_bytes(file), str(file))
+    )
+    write_trust_stores(
+        volume / pod_certificates.TRUSTED_DIRECTORY,
+        trusted_pem + pod_certificates.create_in_volume(volume, hosts, trusted_pem),
+    )
     click.echo(f"this pod trusts the proxies of raftchaos as {', '.join(hosts)}")
 
 
 @command.command("remove")
-@click.argument("name", shell_complete=PROXIES)
+@click.argument("name", shell_complete=complete_proxy)
 @client_options
 def remove(name: str, peers: str, output: str) -> None:
     """Remove the proxy NAME, with those of its cluster. Refused while it has an active fault.
@@ -156,5 +163,5 @@ def remove(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos proxy remove payments
     """
-    ask(peers, lambda client: client.remove_proxy(name))
-    show(output, {"removed": name}, f"the proxy {plain(name)} was removed")
+    call_peer(peers, lambda client: client.remove_proxy(name))
+    show(output, {"removed": name}, f"the proxy {escape(name)} was removed")

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.files import check_report, report_text, write_reports
-from raftchaos.cli.names import TASKS, by_id
+from raftchaos.cli.names import complete_task, with_task_id
 from raftchaos.cli.options import peer_option
-from raftchaos.cli.output import as_yaml, emit, say
+from raftchaos.cli.output import as_yaml, emit, print_note
 from raftchaos.errors import UsageError
 from raftchaos.report import FORMATS
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 @click.command("report")
-@click.argument("task", shell_complete=TASKS)
+@click.argument("task", shell_complete=complete_task)
 @click.option(
     "--format",
     "report_format",
@@ -58,24 +58,25 @@ def command(
     if weak_spot_number is not None:
         if report_format or files:
             raise UsageError("found --experiment with --format or --output", hint="save it with `> FILE.yaml`")
-        _experiment(
-            ask(peers, lambda client: by_id(client, task, partial(client.report, so_far=True))), weak_spot_number
+        _print_regression_experiment(
+            call_peer(peers, lambda client: with_task_id(client, task, partial(client.report, so_far=True))),
+            weak_spot_number,
         )
         return
     for file in files:
         check_report(file, report_format)
-    report = ask(peers, lambda client: by_id(client, task, client.report))
+    report = call_peer(peers, lambda client: with_task_id(client, task, client.report))
     if not files:
         emit(report_text([report], report_format or "markdown"))
     for file in files:
         write_reports([report], file, report_format)
 
 
-def _experiment(report: TaskReport, weak_spot_number: int) -> None:
+def _print_regression_experiment(report: TaskReport, weak_spot_number: int) -> None:
     """Print an experiment that reproduces one of the report's weak spots."""
-    from raftchaos.report.regression import regression
+    from raftchaos.report.regression import regression_experiment
 
-    experiment = regression(report, weak_spot_number)
+    experiment = regression_experiment(report, weak_spot_number)
     emit("".join(f"# {line}\n" for line in experiment.remarks) + as_yaml([experiment.document]))
-    if experiment.incomplete:
-        say(f"note: {experiment.remarks[-1]}")
+    if experiment.needs_secrets:
+        print_note(f"note: {experiment.remarks[-1]}")

@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 
 from raftchaos.cli.options import output_option
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 from raftchaos.config import DEFAULT_RAFT_LISTEN
-from raftchaos.files import absolute
+from raftchaos.files import absolute_path
 
 
 @click.command("restore")
@@ -45,26 +45,28 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     from raftchaos.clock import SystemClock
     from raftchaos.config import check_name, default_name
     from raftchaos.peer.disaster import read_backup, restore
-    from raftchaos.peer.membership import advertised
+    from raftchaos.peer.membership import advertised_address
 
     peer_name = name or default_name()
     check_name(peer_name, "--name")
     backup = read_backup(file)
-    address = advertised(raft_listen, advertise)
-    cluster, restoration = restore(backup, absolute(data_dir), name=peer_name, address=address, clock=SystemClock())
+    address = advertised_address(raft_listen, advertise)
+    cluster, restoration = restore(
+        backup, absolute_path(data_dir), name=peer_name, address=address, clock=SystemClock()
+    )
     data = {
         "cluster": cluster,
         "name": peer_name,
         "dataDir": str(data_dir),
         "index": restoration.index,
         "from": {"cluster": backup.cluster, "peer": backup.peer, "index": backup.index, "wallMs": backup.wall_ms},
-        "tasksEnded": list(restoration.ended),
-        "nodesDropped": list(restoration.dropped),
+        "tasksEnded": list(restoration.ended_tasks),
+        "nodesDropped": list(restoration.dropped_nodes),
     }
     show(
         output,
         data,
-        f"created the cluster {cluster} with the state of {plain(backup.peer)} at index {backup.index}",
-        f"ended {len(restoration.ended)} unfinished tasks, dropped {len(restoration.dropped)} nodes",
-        f"start it: raftchaos peer --name {plain(peer_name)} --data-dir {plain(data_dir)}",
+        f"created the cluster {cluster} with the state of {escape(backup.peer)} at index {backup.index}",
+        f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
+        f"start it: raftchaos peer --name {escape(peer_name)} --data-dir {escape(data_dir)}",
     )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 
 
 @click.command("resume")
@@ -19,6 +19,6 @@ def command(halts: tuple[str, ...], peers: str, output: str) -> None:
     Example:
       raftchaos resume
     """
-    response = ask(peers, lambda client: client.resume(list(halts) or None))
+    response = call_peer(peers, lambda client: client.resume(list(halts) or None))
     lifted = response.lifted
-    show(output, response, f"lifted: {plain(', '.join(lifted))}" if lifted else "nothing was halted")
+    show(output, response, f"lifted: {escape(', '.join(lifted))}" if lifted else "nothing was halted")

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.background import peers_or_own
-from raftchaos.cli.connection import ask
-from raftchaos.cli.files import FILES, SETTINGS, experiments_of, read_documents, scenarios_of
-from raftchaos.cli.in_turn import Waiting, check_reports, run_in_turn, submit, verdicts_table
-from raftchaos.cli.options import client_options, span
-from raftchaos.cli.output import plain, say, show, typed
+from raftchaos.cli.background import ensure_peer
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.files import FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents, scenarios_of
+from raftchaos.cli.in_turn import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
+from raftchaos.cli.options import client_options, duration_seconds
+from raftchaos.cli.output import escape, print_note, quoted_command, show
 from raftchaos.errors import RaftchaosError, Refused, UsageError
 
 if TYPE_CHECKING:
@@ -22,15 +22,15 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
     from raftchaos.model.loading import Document
 
-SEVERITY = (0, 4, 1, 6)
+EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 """Exit codes from best to worst: passed, no verdict, failed, not reverted. The worst of several tasks counts."""
 
 
 @click.command("run")
-@FILES
-@SETTINGS
+@FILES_ARGUMENT
+@SET_OPTION
 @click.option("--wait", is_flag=True, help="Follow the tasks until they end; the exit code is their outcome.")
-@click.option("--timeout", type=span, metavar="TIME", help="With --wait: cancel a task that takes longer.")
+@click.option("--timeout", type=duration_seconds, metavar="TIME", help="With --wait: cancel a task that takes longer.")
 @click.option("--keep-running", is_flag=True, help="With --wait: leave the tasks running after Ctrl-C or --timeout.")
 @click.option(
     "--report",
@@ -84,9 +84,9 @@ def command(
     scheduled = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     check_reports(reports, len(experiments) - len(scheduled))
     no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""
-    _say_prices(documents)
-    peers = peers_or_own(peers, files, no_start_reason=no_start_reason)
-    from raftchaos.cli.waiting import until_signal
+    _print_exploration_costs(documents)
+    peers = ensure_peer(peers, files, no_start_reason=no_start_reason)
+    from raftchaos.cli.waiting import cancel_on_signal
 
     if dry_run:
         return _dry_run(experiments, documents, peers, output)
@@ -100,90 +100,96 @@ def command(
                 f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
                 hint=f"leave out --wait and --report; then `raftchaos schedule trigger {name}` runs it now",
             )
-        schedules = ask(peers, lambda client: _schedule(client, scheduled, documents))
+        schedules = call_peer(peers, lambda client: _save_schedules(client, scheduled, documents))
         if not experiments:
             show(
                 output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))
             )
             return 0
         for schedule in schedules:
-            say(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
+            print_note(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
     runs_sequentially = len(experiments) > 1 and not together
     if not (wait or reports or runs_sequentially):
-        views = ask(peers, lambda client: until_signal(_begin(client, experiments, documents)))
+        views = call_peer(
+            peers, lambda client: cancel_on_signal(_submit_without_waiting(client, experiments, documents))
+        )
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
-    from raftchaos.cli.mistakes import with_corrections
+    from raftchaos.cli.mistakes import collect_corrections
     from raftchaos.cli.task_view import task_exit_code, task_parts
 
     finished: list[TaskView] = []
-    wait_options = Waiting(timeout, keep_running, together, reports)
+    wait_options = WaitOptions(timeout, keep_running, together, reports)
 
     async def run_all(client: Client) -> list[str]:
-        return await with_corrections(
-            client, run_in_turn(client, experiments, documents, wait_options, finished), finished
+        return await collect_corrections(
+            client, run_experiments(client, experiments, documents, wait_options, finished), finished
         )
 
     try:
-        corrections = ask(peers, lambda client: until_signal(run_all(client)))
+        corrections = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
     except (RaftchaosError, KeyboardInterrupt, SystemExit):
         if finished and output == "table":
             show(output, None, verdicts_table(finished))
         raise
     show(output, {"tasks": finished}, *(task_parts(finished[0]) if len(finished) == 1 else [verdicts_table(finished)]))
     for correction in corrections:
-        say(f"hint: {correction}, then run it again: {typed()}")
-    return max((task_exit_code(view) for view in finished), key=SEVERITY.index)
+        print_note(f"hint: {correction}, then run it again: {quoted_command()}")
+    return max((task_exit_code(view) for view in finished), key=EXIT_CODES_BY_SEVERITY.index)
 
 
 def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:
     """Show what the experiments would do, and return the exit code that says whether all would be accepted."""
-    from raftchaos.cli.dry_run import look_at_searches, preview_parts
-    from raftchaos.cli.waiting import until_signal
+    from raftchaos.cli.dry_run import observe_traffic, preview_parts
+    from raftchaos.cli.waiting import cancel_on_signal
 
-    previews, warnings = ask(peers, lambda client: _preview(client, experiments, documents))
+    previews, warnings = call_peer(peers, lambda client: _preview(client, experiments, documents))
     observations: dict[str, TaskView] = {}
     if any(experiment.data["spec"].get("explore") for experiment in experiments):
-        observations = ask(peers, lambda client: until_signal(look_at_searches(client, experiments, previews)))
+        observations = call_peer(peers, lambda client: cancel_on_signal(observe_traffic(client, experiments, previews)))
     parts = [part for preview in previews for part in preview_parts(preview, observations.get(preview.name))]
     data: dict[str, object] = {"previews": previews}
     if observations:
         data["looks"] = list(observations.values())
-    show(output, data, *parts, *(f"[yellow]{plain(warning)}[/]" for warning in warnings))
+    show(output, data, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
     return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
 
 
-def _say_prices(documents: Sequence[Document]) -> None:
+def _print_exploration_costs(documents: Sequence[Document]) -> None:
     """Print the cost of each exploration that affects all requests, before anything is submitted."""
     if not any(document.data["spec"].get("explore") for document in documents):
         return
     from raftchaos.model.loading import resolve
-    from raftchaos.model.one_by_one import price
+    from raftchaos.model.one_by_one import describe_exploration_cost
 
-    for cost in filter(None, map(price, resolve(documents))):
-        say(f"note: {cost}")
+    for cost in filter(None, map(describe_exploration_cost, resolve(documents))):
+        print_note(f"note: {cost}")
 
 
-async def _schedule(
+async def _save_schedules(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> list[ScheduleView]:
     return [
-        await client.save_schedule(experiment.written, scenarios=scenarios_of(experiment, documents))
+        await client.save_schedule(experiment.source_data, scenarios=scenarios_of(experiment, documents))
         for experiment in experiments
     ]
 
 
-async def _begin(client: Client, experiments: Sequence[Document], documents: Sequence[Document]) -> list[TaskView]:
+async def _submit_without_waiting(
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
+) -> list[TaskView]:
     """Submit the experiments without waiting for their end, and warn about proxies that no client uses.
 
     If a proxy is unused, this waits briefly, because the probes may soon make the service use it. An interruption
     cancels the tasks, since the user has not seen their IDs yet.
     """
-    from raftchaos.cli.unused import tell_unused
-    from raftchaos.cli.waiting import owning
+    from raftchaos.cli.unused import warn_about_unused_proxies
+    from raftchaos.cli.waiting import owned_tasks
 
-    async with owning(client, submit(client, experiments, documents, cancel_on_error=False), []) as views:
-        await tell_unused(client, views)
+    async with owned_tasks(
+        client, submit_experiments(client, experiments, documents, cancel_on_error=False), []
+    ) as views:
+        await warn_about_unused_proxies(client, views)
     return views
 
 
@@ -191,13 +197,16 @@ async def _preview(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> tuple[list[PreviewAnswer], list[str]]:
     """Return a preview of each experiment, and warnings about its proxies that no client uses."""
-    from raftchaos.cli.unused import unused
+    from raftchaos.cli.unused import unused_proxy_warnings
 
     previews = [
-        await client.preview(experiment.written, scenarios=scenarios_of(experiment, documents))
+        await client.preview(experiment.source_data, scenarios=scenarios_of(experiment, documents))
         for experiment in experiments
     ]
     warnings = [
-        line for preview in previews if preview.accepted and not preview.load for line in await unused(client, preview)
+        line
+        for preview in previews
+        if preview.accepted and not preview.load
+        for line in await unused_proxy_warnings(client, preview)
     ]
     return previews, list(dict.fromkeys(warnings))

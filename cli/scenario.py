@@ -5,12 +5,12 @@ from __future__ import annotations
 import click
 
 from raftchaos import scenarios
-from raftchaos.cli.options import Noun, output_option
-from raftchaos.cli.output import emit, plain, show, table
+from raftchaos.cli.options import CommandGroup, output_option
+from raftchaos.cli.output import emit, escape, show, table
 from raftchaos.errors import NotFound
 
 
-@click.group("scenario", cls=Noun)
+@click.group("scenario", cls=CommandGroup)
 def command() -> None:
     """List and show the experiments that come with raftchaos."""
 
@@ -27,7 +27,7 @@ def list_scenarios(output: str) -> None:
     questions = scenarios.questions()
     rows = table("scenario", "question", no_wrap=["scenario"])
     for name, question in questions.items():
-        rows.add_row(name, plain(question))
+        rows.add_row(name, escape(question))
     show(output, {"builtIn": questions}, rows)
 
 

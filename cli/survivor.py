@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftchaos.cli.options import output_option
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 from raftchaos.errors import Refused
-from raftchaos.files import absolute
+from raftchaos.files import absolute_path
 
 if TYPE_CHECKING:
-    from raftchaos.peer.disaster import Candidate
+    from raftchaos.peer.disaster import RecoveryCandidate
 
 
 @click.command("force-new-cluster")
@@ -38,15 +38,15 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     Example:
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
-    from raftchaos.config import data_dir_here, default_data_dir
-    from raftchaos.peer.disaster import force_new_cluster, look
+    from raftchaos.config import default_data_dir, find_local_data_dir
+    from raftchaos.peer.disaster import force_new_cluster, inspect_directory
 
-    folder = absolute(data_dir or (default_data_dir(name) if name else data_dir_here()))
-    candidate = look(folder)
+    folder = absolute_path(data_dir or (default_data_dir(name) if name else find_local_data_dir()))
+    candidate = inspect_directory(folder)
     if not confirmed:
-        _ask_twice(candidate)
+        _confirm_data_loss(candidate)
     cluster = force_new_cluster(folder)
-    state = candidate.has
+    state = candidate.log_summary
     data: dict[str, Any] = {
         "name": candidate.name,
         "dataDir": str(folder),
@@ -59,16 +59,16 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     show(
         output,
         data,
-        f"{plain(candidate.name)} is the only voter of the new cluster {cluster}, which begins with entry "
+        f"{escape(candidate.name)} is the only voter of the new cluster {cluster}, which begins with entry "
         f"{state.last_index + 1}",
-        f"start it: raftchaos peer --name {plain(candidate.name)} --data-dir {plain(folder)}",
+        f"start it: raftchaos peer --name {escape(candidate.name)} --data-dir {escape(folder)}",
         "then remove the lost nodes, and let new peers join with empty data directories",
     )
 
 
-def _ask_twice(candidate: Candidate) -> None:
+def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
     """Explain what may be lost, and raise `Refused` unless the user confirms twice."""
-    state = candidate.has
+    state = candidate.log_summary
     name = candidate.name
     other_members = ", ".join(sorted(set(state.members) - {name})) or "no other members"
     click.echo(f"{name} is a member of the cluster {state.cluster_id} with {other_members}.", err=True)

@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftchaos import limits
-from raftchaos.cli.connection import ask
-from raftchaos.cli.names import TASKS, by_id
-from raftchaos.cli.options import Noun, client_options, span
-from raftchaos.cli.output import builtins, emit, plain, show
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.names import complete_task, with_task_id
+from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.output import emit, escape, show, to_builtins
 from raftchaos.cli.task_view import task_exit_code, task_parts, tasks_table
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.tasks import TaskView
 
-TASK = click.argument("task", metavar="TASK", shell_complete=TASKS)
+TASK_ARGUMENT = click.argument("task", metavar="TASK", shell_complete=complete_task)
 """A task's ID, a unique prefix of it, or the name of an experiment, which selects its newest task."""
 
 
-@click.group("task", cls=Noun)
+@click.group("task", cls=CommandGroup)
 def command() -> None:
     """List, show, watch, approve, cancel, rerun, pause and resume tasks."""
 
@@ -33,8 +33,8 @@ def command() -> None:
 @command.command("list")
 @click.option(
     "--limit",
-    type=click.IntRange(1, limits.PAGE),
-    default=limits.PAGE_DEFAULT,
+    type=click.IntRange(1, limits.MAX_PAGE_SIZE),
+    default=limits.DEFAULT_PAGE_SIZE,
     show_default=True,
     help="Maximum number of tasks.",
 )
@@ -47,14 +47,14 @@ def list_(limit: int, after: str, peers: str, output: str) -> None:
     Example:
       raftchaos task list --limit 10
     """
-    page = ask(peers, lambda client: client.tasks(limit=limit, after=after))
+    page = call_peer(peers, lambda client: client.tasks(limit=limit, after=after))
     rows = tasks_table(page.tasks)
-    next_page_hint = [f"more: raftchaos task list --after {plain(page.next)}"] if page.next else []
+    next_page_hint = [f"more: raftchaos task list --after {escape(page.next)}"] if page.next else []
     show(output, page, rows, *next_page_hint)
 
 
 @command.command("show")
-@TASK
+@TASK_ARGUMENT
 @click.option("--verbose", is_flag=True, help="Also show the counters of each fault.")
 @client_options
 def show_(task: str, verbose: bool, peers: str, output: str) -> None:
@@ -66,15 +66,15 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     """
 
     async def fetch_with_findings(client: Client) -> TaskView:
-        return await client.with_findings(await by_id(client, task, client.task))
+        return await client.with_findings(await with_task_id(client, task, client.task))
 
-    view = ask(peers, fetch_with_findings)
+    view = call_peer(peers, fetch_with_findings)
     show(output, view, *task_parts(view, verbose=verbose))
 
 
 @command.command("watch")
-@TASK
-@click.option("--timeout", type=span, metavar="TIME", help="Maximum time to wait.")
+@TASK_ARGUMENT
+@click.option("--timeout", type=duration_seconds, metavar="TIME", help="Maximum time to wait.")
 @client_options
 def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     """Follow the task TASK until it ends; the exit code is its outcome.
@@ -85,34 +85,38 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     Example:
       raftchaos task watch checkout-resilience-1a2b3c4d
     """
-    from raftchaos.cli.waiting import wait_for
+    from raftchaos.cli.waiting import watch_task
 
     if output == "json":
-        return task_exit_code(ask(peers, lambda client: by_id(client, task, partial(_events, client, timeout))))
-    view = ask(peers, lambda client: by_id(client, task, lambda task_id: wait_for(client, task_id, timeout)))
+        return task_exit_code(
+            call_peer(peers, lambda client: with_task_id(client, task, partial(_stream_events, client, timeout)))
+        )
+    view = call_peer(
+        peers, lambda client: with_task_id(client, task, lambda task_id: watch_task(client, task_id, timeout))
+    )
     show(output, view, *task_parts(view))
     return task_exit_code(view)
 
 
-async def _events(client: Client, timeout: float | None, task: str) -> TaskView:
+async def _stream_events(client: Client, timeout: float | None, task: str) -> TaskView:
     """Print the task's events as JSON lines while they arrive, and return the task once it has ended."""
     from contextlib import aclosing
 
-    from raftchaos.cli.waiting import waited_too_long
+    from raftchaos.cli.waiting import wait_timeout_error
 
     try:
         async with asyncio.timeout(timeout), aclosing(client.watch(task)) as events:
             async for event in events:
                 emit(json.dumps(event, ensure_ascii=False))
     except TimeoutError:
-        raise waited_too_long(task, timeout) from None
+        raise wait_timeout_error(task, timeout) from None
     view = await client.task(task)
-    emit(json.dumps({"type": "task", "task": builtins(view)}, ensure_ascii=False))
+    emit(json.dumps({"type": "task", "task": to_builtins(view)}, ensure_ascii=False))
     return view
 
 
 @command.command("cancel")
-@TASK
+@TASK_ARGUMENT
 @click.option("--reason", default="", help="The reason; stored with the task.")
 @client_options
 def cancel(task: str, reason: str, peers: str, output: str) -> None:
@@ -122,11 +126,11 @@ def cancel(task: str, reason: str, peers: str, output: str) -> None:
     Example:
       raftchaos task cancel checkout-resilience-1a2b3c4d --reason "wrong service"
     """
-    _change(peers, output, task, lambda client, task_id: client.cancel(task_id, reason=reason))
+    _change_task(peers, output, task, lambda client, task_id: client.cancel(task_id, reason=reason))
 
 
 @command.command("rerun")
-@TASK
+@TASK_ARGUMENT
 @click.option(
     "--seed",
     type=click.Choice(["same", "new"]),
@@ -142,11 +146,11 @@ def rerun(task: str, seed: str, peers: str, output: str) -> None:
     Example:
       raftchaos task rerun checkout-resilience-1a2b3c4d --seed new
     """
-    _change(peers, output, task, lambda client, task_id: client.rerun(task_id, new_seed=seed == "new"))
+    _change_task(peers, output, task, lambda client, task_id: client.rerun(task_id, new_seed=seed == "new"))
 
 
 @command.command("pause")
-@TASK
+@TASK_ARGUMENT
 @client_options
 def pause(task: str, peers: str, output: str) -> None:
     """Pause the task TASK and revert its faults.
@@ -155,11 +159,11 @@ def pause(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos task pause checkout-resilience-1a2b3c4d
     """
-    _change(peers, output, task, lambda client, task_id: client.pause(task_id))
+    _change_task(peers, output, task, lambda client, task_id: client.pause(task_id))
 
 
 @command.command("resume")
-@TASK
+@TASK_ARGUMENT
 @client_options
 def resume(task: str, peers: str, output: str) -> None:
     """Resume the paused task TASK.
@@ -170,11 +174,11 @@ def resume(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos task resume checkout-resilience-1a2b3c4d
     """
-    _change(peers, output, task, lambda client, task_id: client.resume_task(task_id))
+    _change_task(peers, output, task, lambda client, task_id: client.resume_task(task_id))
 
 
 @command.command("approve")
-@TASK
+@TASK_ARGUMENT
 @client_options
 def approve(task: str, peers: str, output: str) -> None:
     """Approve the task TASK, so that it begins.
@@ -185,10 +189,10 @@ def approve(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos task approve checkout-resilience-1a2b3c4d
     """
-    _change(peers, output, task, lambda client, task_id: client.approve(task_id))
+    _change_task(peers, output, task, lambda client, task_id: client.approve(task_id))
 
 
-def _change(peers: str, output: str, task: str, change: Callable[[Client, str], Awaitable[Any]]) -> None:
+def _change_task(peers: str, output: str, task: str, change: Callable[[Client, str], Awaitable[Any]]) -> None:
     """Call `change` with the task's full ID, and show the task that it returns."""
-    view = ask(peers, lambda client: by_id(client, task, partial(change, client)))
+    view = call_peer(peers, lambda client: with_task_id(client, task, partial(change, client)))
     show(output, view, *task_parts(view))

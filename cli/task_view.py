@@ -9,11 +9,11 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from raftchaos.cli.output import ago, plain, table, word
-from raftchaos.model.explained import explain_task, explained, verdict_words
-from raftchaos.model.runs import TOUCHED
-from raftchaos.model.statuses import FINAL, SEARCHED, InterruptReason, TaskStatus, Verdict, exit_code
-from raftchaos.model.weaknesses import look_for
+from raftchaos.cli.output import colorize, escape, format_age, table
+from raftchaos.model.explained import explain_run_reason, explain_task, explain_verdict
+from raftchaos.model.runs import TOUCHED_COUNTER
+from raftchaos.model.statuses import FINAL_TASK_STATUSES, SEARCH_ENDED, InterruptReason, TaskStatus, Verdict, exit_code
+from raftchaos.model.weaknesses import typical_causes
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -24,23 +24,23 @@ if TYPE_CHECKING:
         PreviewAnswer,
         ProbeOutcome,
         RunView,
-        StepPart,
+        StepDefinition,
         StepView,
         TaskRow,
         TaskView,
     )
 
-LATE = 5.0
+LATE_REPORT_SECONDS = 5.0
 """If a run's end is reported this long after it was due, its node is assumed to have been cut off."""
-UNSEEN = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
+UNOBSERVED_END_REASONS = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
 """The reasons for which the real end of a run is unknown."""
-ASK = "add `steadyState` to the experiment to get a verdict"
-_HELD = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
-_WAITS = {
+NO_VERDICT_HINT = "add `steadyState` to the experiment to get a verdict"
+_ASSERTION_VERDICTS = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
+_WAITING_DESCRIPTIONS = {
     TaskStatus.PENDING: "checking that the service is healthy, and waiting to start",
     TaskStatus.RECOVERING: "its faults are reverted; waiting for the service to recover",
 }
-_PHASES = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}
+_PHASE_LABELS = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}
 
 
 def task_exit_code(view: TaskView) -> int:
@@ -48,9 +48,9 @@ def task_exit_code(view: TaskView) -> int:
     return exit_code(view.status, view.verdict)
 
 
-def under_way(view: TaskRow) -> str:
+def current_activity(view: TaskRow) -> str:
     """Describe what an unfinished task is waiting for, and why it is ending if it is."""
-    return "; ".join(filter(None, (explain_task(view), _WAITS.get(view.status))))
+    return "; ".join(filter(None, (explain_task(view), _WAITING_DESCRIPTIONS.get(view.status))))
 
 
 def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
@@ -69,13 +69,13 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
     now_ms = time.time() * 1000
     for task in tasks:
         rows.add_row(
-            plain(task.id),
-            plain(task.mode),
-            word(task.status),
-            word(task.verdict),
+            escape(task.id),
+            escape(task.mode),
+            colorize(task.status),
+            colorize(task.verdict),
             f"{task.current_step}/{task.step_count}" if task.step_count else "-",
-            plain(", ".join(task.targets)),
-            f"{ago(task.submitted_ms, now_ms)} ago",
+            escape(", ".join(task.targets)),
+            f"{format_age(task.submitted_ms, now_ms)} ago",
         )
     return rows
 
@@ -85,9 +85,9 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
 
     With `verbose`, the table of runs includes all counters of each fault.
     """
-    heading = f"[bold]{plain(view.id)}[/]{mode_of(view)}: {word(view.status)}"
-    if view.status not in FINAL and (activity := under_way(view)):
-        heading += f" ({plain(activity)})"
+    heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(view.status)}"
+    if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
+        heading += f" ({escape(activity)})"
     numeric_columns = ["iteration", "attempt", "seconds", "touched"]
     has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
     has_retries = any(run.attempt > 1 for _, run in runs_of(view))
@@ -108,37 +108,37 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
     for step, run in sorted(runs_of(view), key=lambda pair: pair[1].iteration):
         rows.add_row(
             *([str(run.iteration)] if has_iterations else []),
-            plain(step.name),
-            plain(faults_of(step)),
-            plain(run.node),
+            escape(step.name),
+            escape(format_fault_types(step)),
+            escape(run.node),
             *([str(run.attempt)] if has_retries else []),
-            word(run.status),
-            seconds_active(run, step.duration_seconds),
-            touched(run) or "-",
-            *([plain(effect_words(run))] if verbose else []),
-            *([plain(explained(run.reason))] if has_reasons else []),
+            colorize(run.status),
+            format_active_seconds(run, step.duration_seconds),
+            format_touched(run) or "-",
+            *([escape(format_counters(run))] if verbose else []),
+            *([escape(explain_run_reason(run.reason))] if has_reasons else []),
         )
     parts: list[RenderableType] = [
         heading,
         *_approval_part(view),
         *disarmed_part(view),
-        *([rows] if rows.row_count and (verbose or not searched_quietly(view)) else []),
+        *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
     if view.shed:
-        parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {plain(view.id)}`[/]")
+        parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {escape(view.id)}`[/]")
     return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
 
 
-def searched_quietly(view: TaskView) -> bool:
+def is_uneventful_exploration(view: TaskView) -> bool:
     """Return whether the task is an exploration whose runs are not worth showing, because none ended early."""
-    is_single_step = view.exploration is not None and not view.exploration.one_by_one
-    return is_single_step and all(run.reason in ("", SEARCHED) for _, run in runs_of(view))
+    is_single_step = view.exploration is not None and not view.exploration.is_sequential
+    return is_single_step and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
 
 
-def mode_of(view: TaskView | PreviewAnswer) -> str:
+def mode_suffix(view: TaskView | PreviewAnswer) -> str:
     """Return the task's mode in parentheses, or nothing for a single node, where the mode has no effect."""
-    return f" ({plain(view.mode)})" if len(view.targets) > 1 else ""
+    return f" ({escape(view.mode)})" if len(view.targets) > 1 else ""
 
 
 def _service_parts(view: TaskView) -> list[RenderableType]:
@@ -154,45 +154,46 @@ def _service_parts(view: TaskView) -> list[RenderableType]:
     rows = table("probe", *numeric_columns, right=numeric_columns)
     for probe in view.service.probes:
         counts = (probe.asked, probe.bad, probe.unknown)
-        rows.add_row(plain(probe.name), *map(str, counts[: len(numeric_columns)]))
-    traffic_lines = [f"requests through the proxies: {plain(view.service.clients)}"] if view.service.clients else []
+        rows.add_row(escape(probe.name), *map(str, counts[: len(numeric_columns)]))
+    traffic_lines = [f"requests through the proxies: {escape(view.service.clients)}"] if view.service.clients else []
     assertion_lines = (
-        f"assertion {word(_HELD[assertion.held])}: {plain(assertion.told)}" for assertion in view.service.assertions
+        f"assertion {colorize(_ASSERTION_VERDICTS[assertion.held])}: {escape(assertion.told)}"
+        for assertion in view.service.assertions
     )
-    return [*([rows] if rows.row_count else []), *times_part(view.service.probes), *traffic_lines, *assertion_lines]
+    return [*([rows] if rows.row_count else []), *latency_part(view.service.probes), *traffic_lines, *assertion_lines]
 
 
 def search_parts(view: TaskView) -> list[RenderableType]:
     """Return the findings of an exploration so far."""
     if view.exploration is None:
         return []
-    from raftchaos.report.weak_spots import in_a_line, summary_of
+    from raftchaos.report.weak_spots import format_note, summarize_search
 
-    if (search := summary_of(view)) is None:
+    if (search := summarize_search(view)) is None:
         return []
-    lines = ["", plain(search.total)]
+    lines = ["", escape(search.total)]
     for spot in search.weak_spots:
-        lines += [f"[red]{spot.number:2}[/]  [bold]{plain(spot.name)}[/] {plain(spot.effect)}"]
-        lines += [f"      {plain(spot.evidence)}"]
-    lines += [f"[yellow] ![/]  {plain(in_a_line(note))}" for note in search.warnings]
-    lines += ["", *(plain(in_a_line(note)) for note in search.others), *filter(None, [search.risk])]
+        lines += [f"[red]{spot.number:2}[/]  [bold]{escape(spot.name)}[/] {escape(spot.effect)}"]
+        lines += [f"      {escape(spot.evidence)}"]
+    lines += [f"[yellow] ![/]  {escape(format_note(note))}" for note in search.warnings]
+    lines += ["", *(escape(format_note(note)) for note in search.others), *filter(None, [search.risk])]
     if search.progress:
-        lines.append(plain(search.progress))
+        lines.append(escape(search.progress))
     if search.weak_spots:
-        lines.append(f"as an experiment: `raftchaos report {plain(view.id)} --experiment 1 > weak-spot.yaml`")
+        lines.append(f"as an experiment: `raftchaos report {escape(view.id)} --experiment 1 > weak-spot.yaml`")
     return [*lines, ""]
 
 
-def times_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
+def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
     """Return a table of each probe's latency percentiles in each window, beside its objective."""
     numeric_columns = ["p50", "p95", "p99", "promised"]
     rows = table("response time", "", *numeric_columns, right=numeric_columns)
     for probe in probes:
-        for phase, label in _PHASES.items():
+        for phase, label in _PHASE_LABELS.items():
             if latency := getattr(probe, phase):
                 objective = f"< {probe.below_ms} ms" if probe.below_ms else ""
                 percentiles = (f"{milliseconds} ms" for milliseconds in (latency.p50, latency.p95, latency.p99))
-                rows.add_row(plain(probe.name), label, *percentiles, objective)
+                rows.add_row(escape(probe.name), label, *percentiles, objective)
     return [rows] if rows.row_count else []
 
 
@@ -200,33 +201,33 @@ def _approval_part(view: TaskView) -> list[RenderableType]:
     """Return a line that names the task's approver, or says that it needs one."""
     if view.status == TaskStatus.AWAITING_APPROVAL:
         return [f"[yellow]someone other than its submitter must approve it: `raftchaos task approve {view.id}`[/]"]
-    return [f"approved by {plain(view.approved_by)}"] if view.approved_by else []
+    return [f"approved by {escape(view.approved_by)}"] if view.approved_by else []
 
 
 def _verdict_part(view: TaskView) -> list[RenderableType]:
     """Return the verdict with its explanation, preceded by the weakness to look for, if any."""
     if not view.verdict:
         return []
-    explanation = verdict_words(view)
-    verdict_line = f"verdict {word(view.verdict)}" + (f": {plain(explanation)}" if explanation else "")
-    weakness = look_for(view)
+    explanation = explain_verdict(view)
+    verdict_line = f"verdict {colorize(view.verdict)}" + (f": {escape(explanation)}" if explanation else "")
+    weakness = typical_causes(view)
     parts = [f"look for {weakness}"] if weakness else []
-    return [*parts, f"{verdict_line}; {ASK}" if view.verdict == Verdict.OBSERVED else verdict_line]
+    return [*parts, f"{verdict_line}; {NO_VERDICT_HINT}" if view.verdict == Verdict.OBSERVED else verdict_line]
 
 
 def disarmed_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
     """Return a line that names the safety nets that a task or preview has disabled."""
-    return [f"[yellow]without the safety net {plain(', '.join(view.disarmed))}[/]"] if view.disarmed else []
+    return [f"[yellow]without the safety net {escape(', '.join(view.disarmed))}[/]"] if view.disarmed else []
 
 
 def pods_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
     """Return a line for each step that targets pods."""
-    return [f"{plain(step.name)}: pods {plain(', '.join(step.pods))}" for step in steps if step.pods]
+    return [f"{escape(step.name)}: pods {escape(', '.join(step.pods))}" for step in steps if step.pods]
 
 
 def conditions_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
     """Return a line for each step that has a condition."""
-    return [f"{plain(step.name)}: only if {plain(step.when)}" for step in steps if step.when]
+    return [f"{escape(step.name)}: only if {escape(step.when)}" for step in steps if step.when]
 
 
 def runs_of(view: TaskView) -> Iterator[tuple[StepView, RunView]]:
@@ -236,25 +237,26 @@ def runs_of(view: TaskView) -> Iterator[tuple[StepView, RunView]]:
             yield step, run
 
 
-def faults_of(step: StepPart) -> str:
+def format_fault_types(step: StepDefinition) -> str:
     """Return the types of a step's faults, or else the name of its scenario."""
     return ", ".join(fault.type for fault in step.faults) or step.scenario
 
 
-def touched(run: RunView) -> str:
+def format_touched(run: RunView) -> str:
     """Format how much each fault of a run affected, in its own unit, such as `120, 65536` for two faults."""
-    return ", ".join(str(int(effect.get(TOUCHED, 0))) for effect in run.effects)
+    return ", ".join(str(int(effect.get(TOUCHED_COUNTER, 0))) for effect in run.effects)
 
 
-def effect_words(run: RunView) -> str:
+def format_counters(run: RunView) -> str:
     """Format the other counters of each fault of a run, such as `requests 120, bytes 4096; bytes 4096`."""
     per_fault = (
-        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED) for effect in run.effects
+        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED_COUNTER)
+        for effect in run.effects
     )
     return "; ".join(counters for counters in per_fault if counters)
 
 
-def seconds_active(run: RunView, planned_seconds: float) -> str:
+def format_active_seconds(run: RunView, planned_seconds: float) -> str:
     """Format the seconds for which a run's faults were active.
 
     The prefix `≤` marks an upper bound: the node failed, or it was cut off and reported the end later.
@@ -262,5 +264,5 @@ def seconds_active(run: RunView, planned_seconds: float) -> str:
     if not run.active_ms or not run.ended_ms:
         return "-"
     seconds = max(0, run.ended_ms - run.active_ms) / 1000
-    is_upper_bound = run.reason in UNSEEN or 0 < planned_seconds < seconds - LATE
+    is_upper_bound = run.reason in UNOBSERVED_END_REASONS or 0 < planned_seconds < seconds - LATE_REPORT_SECONDS
     return f"{'≤ ' if is_upper_bound else ''}{seconds:.1f}"

@@ -8,14 +8,14 @@ from raftchaos.cli.options import output_option
 from raftchaos.cli.output import emit, show
 
 
-def _names(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
+def _complete_name(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     from raftchaos.model.templates import TEMPLATES
 
     return [name for name in TEMPLATES if name.startswith(incomplete)]
 
 
 @click.command("template")
-@click.argument("name", required=False, shell_complete=_names)
+@click.argument("name", required=False, shell_complete=_complete_name)
 @click.option("--list", "list_", is_flag=True, help="List the templates instead.")
 @output_option
 def command(name: str | None, list_: bool, output: str) -> None:

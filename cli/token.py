@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import ask
-from raftchaos.cli.names import TOKENS
-from raftchaos.cli.options import Noun, client_options, span
-from raftchaos.cli.output import moment, plain, show, table
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.names import complete_token
+from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.output import escape, format_utc, show, table
 from raftchaos.errors import Conflict, UsageError
 from raftchaos.files import write_atomically
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from raftchaos.model.api.access import IssuedToken, JoinTokenView, Role, TokenView
 
 
-@click.group("token", cls=Noun)
+@click.group("token", cls=CommandGroup)
 def command() -> None:
     """Create, list and revoke tokens for callers and joining peers.
 
@@ -43,7 +43,7 @@ def command() -> None:
 @click.option(
     "--for",
     "lifetime",
-    type=span,
+    type=duration_seconds,
     metavar="TIME",
     help="How long it is valid, such as 30m, 12h or 90d; default 90d, for a join token 1h.",
 )
@@ -80,7 +80,7 @@ def create(
     if certificate is not None:
         if name is None:
             raise UsageError("found --certificate and --join, expected one of them")
-        _certificate(name, role, lifetime, certificate, peers, output)
+        _create_certificate(name, role, lifetime, certificate, peers, output)
         return
 
     async def request(client: Client) -> tuple[IssuedToken, str]:
@@ -91,31 +91,33 @@ def create(
 
     from raftchaos.config import join_command
 
-    issued, address = ask(peers, request)
+    issued, address = call_peer(peers, request)
     if name is not None:
         lines = [
-            plain(issued.token),
+            escape(issued.token),
             "",
-            f"This token for the {role} {plain(name)} is shown only once: "
+            f"This token for the {role} {escape(name)} is shown only once: "
             "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
         ]
     else:
-        lines = [plain(join_command(issued.token, address))]
+        lines = [escape(join_command(issued.token, address))]
     show(output, issued, *lines)
 
 
-def _certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
+def _create_certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
     """Generate a key, have the cluster certify it, and write the key and the certificate to `file`."""
-    from raftchaos.identity.certificates import key_bytes, new_key, request_for
+    from raftchaos.identity.certificates import create_csr, key_to_pem, new_key
 
     if file.exists():
         raise Conflict(f"{file} already exists", hint="name another file")
     key = new_key()
 
-    issued = ask(peers, lambda client: client.create_certificate(name, role, request_for(key, name).decode(), lifetime))
-    write_atomically(file, key_bytes(key) + issued.certificate.encode())
+    issued = call_peer(
+        peers, lambda client: client.create_certificate(name, role, create_csr(key, name).decode(), lifetime)
+    )
+    write_atomically(file, key_to_pem(key) + issued.certificate.encode())
     data = {"name": name, "role": role, "file": str(file)}
-    show(output, data, f"wrote {plain(file)}: a certificate for the {role} {plain(name)}, with its key")
+    show(output, data, f"wrote {escape(file)}: a certificate for the {role} {escape(name)}, with its key")
 
 
 @command.command("list")
@@ -127,20 +129,25 @@ def list_tokens(peers: str, output: str) -> None:
     Example:
       raftchaos token list
     """
-    response = ask(peers, lambda client: client.tokens())
+    response = call_peer(peers, lambda client: client.tokens())
     rows = table("id", "name", "role", "ends", "made by", "used by")
     for token in response.tokens:
-        rows.add_row(token.id, plain(token.name), token.role, _ends(token), plain(token.created_by), "")
+        rows.add_row(token.id, escape(token.name), token.role, _format_expiry(token), escape(token.created_by), "")
     for join_token in response.join_tokens:
         kind = "join once" if join_token.single else "join"
         rows.add_row(
-            join_token.id, "", kind, _ends(join_token), plain(join_token.created_by), plain(join_token.used_by)
+            join_token.id,
+            "",
+            kind,
+            _format_expiry(join_token),
+            escape(join_token.created_by),
+            escape(join_token.used_by),
         )
     show(output, response, rows)
 
 
 @command.command("revoke")
-@click.argument("token", metavar="NAME|ID|TOKEN", shell_complete=TOKENS)
+@click.argument("token", metavar="NAME|ID|TOKEN", shell_complete=complete_token)
 @client_options
 def revoke(token: str, peers: str, output: str) -> None:
     """Revoke a token at once, on every peer.
@@ -149,9 +156,9 @@ def revoke(token: str, peers: str, output: str) -> None:
     Example:
       raftchaos token revoke ci
     """
-    revoked = ask(peers, lambda client: client.revoke_token(token))
-    show(output, {"revoked": revoked}, f"revoked {plain(revoked)}")
+    revoked = call_peer(peers, lambda client: client.revoke_token(token))
+    show(output, {"revoked": revoked}, f"revoked {escape(revoked)}")
 
 
-def _ends(token: TokenView | JoinTokenView) -> str:
-    return moment(token.expires_ms / 1000) + (" (ended)" if token.ended else "")
+def _format_expiry(token: TokenView | JoinTokenView) -> str:
+    return format_utc(token.expires_ms / 1000) + (" (ended)" if token.ended else "")

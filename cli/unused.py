@@ -7,8 +7,8 @@ import contextlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from raftchaos.address import instead
-from raftchaos.cli.output import harmless, say
+from raftchaos.address import describe_address_change
+from raftchaos.cli.output import print_note, sanitize
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
 
-_PATIENCE: Final = 4.0
+_FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """The time until a proxy's first calls are known on every node.
 
 A service must be healthy for longer than this before the first fault is injected.
 """
-_POLL: Final = 0.5
+_POLL_INTERVAL_SECONDS: Final = 0.5
 
 
-async def unused(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
+async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
     """Return a warning for each targeted proxy that no client uses, with the address to connect to."""
     faults = [fault for step in plan.steps for fault in step.faults if fault.type in PROXY_FAULTS]
     if not faults:
@@ -40,7 +40,7 @@ async def unused(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
     warnings = []
     for name in sorted(unused_names):
         proxy = local_proxies.get(name)
-        advice = f": point your service at {instead(proxy.listen, proxy.upstream)}" if proxy else ""
+        advice = f": point your service at {describe_address_change(proxy.listen, proxy.upstream)}" if proxy else ""
         if proxy and proxy.own_certificate:
             advice = ": start your service with `raftchaos exec`"
         if not (proxy and proxy.stats and proxy.stats.active):  # An idle service keeps its connections open.
@@ -48,13 +48,13 @@ async def unused(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
     return warnings
 
 
-async def tell_unused(client: Client, views: Sequence[TaskView]) -> None:
+async def warn_about_unused_proxies(client: Client, views: Sequence[TaskView]) -> None:
     """Warn on stderr about proxies that are still unused after the probes have had time to cause traffic."""
     with contextlib.suppress(RaftchaosError):
-        deadline = asyncio.get_running_loop().time() + _PATIENCE
-        while warnings := [line for view in views for line in await unused(client, view)]:
+        deadline = asyncio.get_running_loop().time() + _FIRST_CALL_TIMEOUT_SECONDS
+        while warnings := [line for view in views for line in await unused_proxy_warnings(client, view)]:
             if asyncio.get_running_loop().time() >= deadline:
                 for line in dict.fromkeys(warnings):
-                    say(f"note: {harmless(line)}")
+                    print_note(f"note: {sanitize(line)}")
                 return
-            await asyncio.sleep(_POLL)
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)

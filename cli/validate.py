@@ -6,14 +6,14 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.files import FILES, SETTINGS, read_documents
+from raftchaos.cli.files import FILES_ARGUMENT, SET_OPTION, read_documents
 from raftchaos.cli.options import output_option
-from raftchaos.cli.output import plain, show
+from raftchaos.cli.output import escape, show
 
 
 @click.command("validate")
-@FILES
-@SETTINGS
+@FILES_ARGUMENT
+@SET_OPTION
 @output_option
 def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> None:
     """Check FILES without a cluster: every problem at once, each with its line.
@@ -26,14 +26,14 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> 
       raftchaos validate experiment.yaml scenarios.yaml
     """
     from raftchaos.model.loading import resolve
-    from raftchaos.model.one_by_one import price
+    from raftchaos.model.one_by_one import describe_exploration_cost
 
     documents = read_documents(files, settings, environment=False)
-    exploration_costs = [plain(cost) for cost in map(price, resolve(documents)) if cost]
+    exploration_costs = [escape(cost) for cost in map(describe_exploration_cost, resolve(documents)) if cost]
     summaries = [
         {"file": document.origin.file, "kind": document.kind, "name": document.name, "valid": True}
         for document in documents
     ]
-    lines = (plain(f"{summary['file']}: {summary['kind']} {summary['name']}") for summary in summaries)
+    lines = (escape(f"{summary['file']}: {summary['kind']} {summary['name']}") for summary in summaries)
     conclusion = "1 document is valid" if len(summaries) == 1 else f"{len(summaries)} documents are valid"
     show(output, {"documents": summaries}, *lines, *exploration_costs, conclusion)

@@ -11,7 +11,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from raftchaos.cli.output import say, typed
+from raftchaos.cli.output import print_note, quoted_command
 from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable
 from raftchaos.model.statuses import InterruptReason
 
@@ -24,35 +24,35 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class WaitedTooLong(RaftchaosError):
+class WaitTimeoutError(RaftchaosError):
     """A task did not end within the time that the command was willing to wait."""
 
     spec = ErrorSpec("waited-too-long", 504, 4, False, "the task continues; `raftchaos task watch TASK` waits again")
 
 
-_OFF_WITHIN: Final = 60.0
+_CANCEL_TIMEOUT_SECONDS: Final = 60.0
 """The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
-_LAST: Final = 2.0
+_CLEANUP_GRACE_SECONDS: Final = 2.0
 """The time that cleanup may still take after a second Ctrl-C. TaskSubmission and canceling take less."""
-_SIGNALLED: Final = 128
+_SIGNAL_EXIT_BASE: Final = 128
 """By shell convention, a command that a signal ended exits with this plus the signal's number."""
 
 
-def waited_too_long(task: str, timeout: float | None, others: Sequence[str] = ()) -> WaitedTooLong:
+def wait_timeout_error(task: str, timeout: float | None, others: Sequence[str] = ()) -> WaitTimeoutError:
     """Return the error for a task that outlasted `timeout` seconds. `others` are the tasks not yet waited for."""
-    return WaitedTooLong(
+    return WaitTimeoutError(
         f"the task {task} had not ended after {timeout:g} s",
-        hint=_goes_on(task, others),
+        hint=_still_running_hint(task, others),
         details={"task": task, "others": list(others)},
     )
 
 
-def _goes_on(task: str, others: Sequence[str]) -> str:
+def _still_running_hint(task: str, others: Sequence[str]) -> str:
     hint = f"it continues: `raftchaos task watch {task}` waits again, `raftchaos task cancel {task}` ends it"
     return f"{hint}; so do {', '.join(others)}, which were not waited for" if others else hint
 
 
-async def wait_for(client: Client, task: str, timeout: float | None, others: Sequence[str] = ()) -> TaskView:
+async def watch_task(client: Client, task: str, timeout: float | None, others: Sequence[str] = ()) -> TaskView:
     """Show a task's progress until it ends, and return it.
 
     If the wait is interrupted, the task keeps running and the user is informed. `others` are the tasks that would have
@@ -67,18 +67,18 @@ async def wait_for(client: Client, task: str, timeout: float | None, others: Seq
         with task_display() as display:
             return await client.wait(task, timeout=timeout, on_update=display.update)
     except TimeoutError:
-        raise waited_too_long(task, timeout, others) from None
+        raise wait_timeout_error(task, timeout, others) from None
     except Unreachable as error:
         raise Unreachable(
-            error.message, hint=_goes_on(task, others), details={**error.details, "task": task}
+            error.message, hint=_still_running_hint(task, others), details={**error.details, "task": task}
         ) from error
     except asyncio.CancelledError:
         for task_id in (task, *others):
-            say(f"the task continues; to end it: `raftchaos task cancel {task_id}`")
+            print_note(f"the task continues; to end it: `raftchaos task cancel {task_id}`")
         raise
 
 
-async def until_signal(work: Awaitable[T]) -> T:
+async def cancel_on_signal(work: Awaitable[T]) -> T:
     """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
 
     A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS`. It does not exit immediately, because many users
@@ -92,13 +92,13 @@ async def until_signal(work: Awaitable[T]) -> T:
         if current_task is not None:
             current_task.cancel()
             if repeat:
-                loop.call_later(_LAST, lambda: cancel(repeat=True))
+                loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
 
     def on_signal(signal_number: int) -> None:
         if not received_signals:
             cancel(repeat=False)
         elif signal_number == signal.SIGINT:  # The `timeout` program sends SIGTERM twice, so only SIGINT counts.
-            loop.call_later(_LAST, lambda: cancel(repeat=True))
+            loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
         received_signals.append(signal_number)
 
     for signal_number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
@@ -110,13 +110,13 @@ async def until_signal(work: Awaitable[T]) -> T:
     except asyncio.CancelledError:
         if not received_signals:
             raise
-        raise SystemExit(_SIGNALLED + received_signals[0]) from None
+        raise SystemExit(_SIGNAL_EXIT_BASE + received_signals[0]) from None
     finally:
         current_task = None  # The command is ending, so later signals have nothing to cancel.
 
 
 @contextlib.asynccontextmanager
-async def owning(client: Client, submission: TaskSubmission, task_ids: list[str]) -> AsyncIterator[list[TaskView]]:
+async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list[str]) -> AsyncIterator[list[TaskView]]:
     """Submit tasks, append their IDs to `task_ids`, and yield them as a list.
 
     If the submission or the block is canceled, the tasks that are still in the list are canceled too. The exception
@@ -133,14 +133,16 @@ async def owning(client: Client, submission: TaskSubmission, task_ids: list[str]
     except asyncio.CancelledError:
         current_task.uncancel()
         if not task_ids:
-            views += await _begun(submission_task)
+            views += await _finish_submission(submission_task)
             task_ids += [view.id for view in views]
-        if not await end(client, [view.id for view in views], success_suffix=f"; to run it again: {typed()}"):
+        if not await cancel_tasks(
+            client, [view.id for view in views], success_suffix=f"; to run it again: {quoted_command()}"
+        ):
             raise SystemExit(RevertFailed.spec.exit_code) from None
         raise
 
 
-async def see_through(
+async def submit_and_wait(
     client: Client, submission: TaskSubmission, timeout: float | None, task_ids: list[str]
 ) -> list[TaskView]:
     """Submit tasks, show their progress until all have ended, and return them. Their IDs go into `task_ids`.
@@ -153,15 +155,15 @@ async def see_through(
 
     finished: list[TaskView] = []
     try:
-        async with owning(client, submission, task_ids) as pending:
+        async with owned_tasks(client, submission, task_ids) as pending:
             while pending:
                 with task_display() as display:
                     finished.append(await client.wait(pending[0].id, timeout=timeout, on_update=display.update))
                 del pending[0]
     except TimeoutError:
         overdue_id = task_ids[len(finished)]
-        await end(client, task_ids[len(finished) :])
-        raise WaitedTooLong(
+        await cancel_tasks(client, task_ids[len(finished) :])
+        raise WaitTimeoutError(
             f"the task {overdue_id} had not ended after {timeout:g} s, and was cancelled",
             hint="give it more time with --timeout, or let it continue with --keep-running",
             details={"task": overdue_id},
@@ -170,28 +172,28 @@ async def see_through(
         if not task_ids:
             raise
         raise Unreachable(
-            error.message, hint=_goes_on(task_ids[len(finished)], task_ids[len(finished) + 1 :])
+            error.message, hint=_still_running_hint(task_ids[len(finished)], task_ids[len(finished) + 1 :])
         ) from error
     except OSError:  # The progress can no longer be written.
-        await end(client, task_ids[len(finished) :])
+        await cancel_tasks(client, task_ids[len(finished) :])
         raise
     return finished
 
 
-async def _begun(submission: Awaitable[list[TaskView]]) -> list[TaskView]:
+async def _finish_submission(submission: Awaitable[list[TaskView]]) -> list[TaskView]:
     """Wait for a submission that is in flight, because it may still start tasks, and return those tasks."""
     try:
         return await submission
     except RaftchaosError:
         return []
     except asyncio.CancelledError:
-        say(
+        print_note(
             "the peer had not responded yet, and may start the experiment; to see whether it did: `raftchaos task list`"
         )
         raise
 
 
-async def end(client: Client, tasks: Sequence[str], *, success_suffix: str = "") -> bool:
+async def cancel_tasks(client: Client, tasks: Sequence[str], *, success_suffix: str = "") -> bool:
     """Cancel tasks and wait until they have ended.
 
     If that fails or is interrupted, print which tasks are still running. `success_suffix` is appended to the message
@@ -205,11 +207,14 @@ async def end(client: Client, tasks: Sequence[str], *, success_suffix: str = "")
     pending = list(tasks)
     lost_nodes = set[str]()
     try:
-        say(f"cancelling {', '.join(tasks)} and reverting all faults (press Ctrl-C again to exit within {_LAST:g} s)")
+        print_note(
+            f"cancelling {', '.join(tasks)} and reverting all faults (press Ctrl-C again to exit within "
+            f"{_CLEANUP_GRACE_SECONDS:g} s)"
+        )
         for task in tasks:
             await client.cancel(task, reason="the command that started it has ended")
         for task in tasks:
-            view = await client.wait(task, timeout=_OFF_WITHIN)
+            view = await client.wait(task, timeout=_CANCEL_TIMEOUT_SECONDS)
             pending.remove(task)
             lost_nodes |= {
                 node
@@ -217,13 +222,15 @@ async def end(client: Client, tasks: Sequence[str], *, success_suffix: str = "")
                 if node_outcome.reason == InterruptReason.NODE_FAILED
             }
         if lost_nodes:
-            say(f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until its peer starts again, or")
-            say("`raftchaos fault revert --all` there reverts them; all others are reverted")
+            print_note(
+                f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until its peer starts again, or"
+            )
+            print_note("`raftchaos fault revert --all` there reverts them; all others are reverted")
         else:
-            say(f"all faults are reverted{success_suffix}")
+            print_note(f"all faults are reverted{success_suffix}")
     except (RaftchaosError, TimeoutError) as error:
-        say(f"error: {error}")
+        print_note(f"error: {error}")
     finally:
         if pending:
-            say(f"{pending[0]} had not ended yet; {_goes_on(pending[0], pending[1:])}")
+            print_note(f"{pending[0]} had not ended yet; {_still_running_hint(pending[0], pending[1:])}")
     return not lost_nodes

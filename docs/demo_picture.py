@@ -11,7 +11,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from raftchaos.cli.demo import outcome_parts, played
+from raftchaos.cli.demo import outcome_parts, run_demo
 
 PICTURE = Path(__file__).parent / "img" / "demo.svg"
 WIDTH = 46
@@ -44,7 +44,7 @@ def drawn(parts: list[str]) -> str:
 
 def main() -> None:
     """Runs the demonstration, which takes a minute, and replaces the picture."""
-    outcome = played()
+    outcome = run_demo()
     assert not outcome.problems, outcome.problems
     PICTURE.write_text(drawn([part for part in outcome_parts(outcome) if isinstance(part, str)]), encoding="utf-8")
 

@@ -45,7 +45,7 @@ __all__ = [
     "__version__",
 ]
 
-_HOMES = {
+_LAZY_IMPORTS = {
     "AdvancedAnalyticsEngine": "raftchaos.analytics.engine",
     "ChaosAnalytics": "raftchaos.analytics.recording.analytics",
     "Client": "raftchaos.client",
@@ -57,8 +57,8 @@ _HOMES = {
 
 def __getattr__(name: str) -> Any:
     """Import a public class on first use, so that `raftchaos --help` starts quickly."""
-    if name in _HOMES:
+    if name in _LAZY_IMPORTS:
         import importlib
 
-        return getattr(importlib.import_module(_HOMES[name]), name)
+        return getattr(importlib.import_module(_LAZY_IMPORTS[name]), name)
     raise AttributeError(f"module 'raftchaos' has no attribute {name!r}")

@@ -19,9 +19,15 @@ HTTPS: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
 INSECURE: Final = "http://"
 """The prefix of an address whose listener is trusted without TLS."""
-_HOST: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
+_HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A host name or an IPv4 address. Underscores are allowed because Docker Compose uses them in service names."""
-_METADATA: Final = ("fd00:ec2::254", "fd20:ce::254", "fd00:c1::a9fe:a9fe", "100.100.100.200", "168.63.129.16")
+_CLOUD_METADATA_ADDRESSES: Final = (
+    "fd00:ec2::254",
+    "fd20:ce::254",
+    "fd00:c1::a9fe:a9fe",
+    "100.100.100.200",
+    "168.63.129.16",
+)
 """The addresses of cloud metadata services that are not link-local: Amazon, Google, Oracle, Alibaba and Azure."""
 
 
@@ -66,7 +72,7 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
     return *parse_address(address if has_port else f"{address}:443", what=what), True
 
 
-def parse_ports(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:
+def parse_port_range(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:
     """Parse `HOST:FIRST-LAST`. Raises UsageError, in whose message `what` names the purpose of the ports."""
     match = re.fullmatch(r"(.*):([0-9]{1,5})-([0-9]{1,5})", text)
     if match is None or not _is_valid_port_range(int(match[2]), int(match[3])):
@@ -87,7 +93,7 @@ def _invalid_address(actual: str, requirement: str, *, hint: str | None = None) 
     return UsageError(f"found {actual}, expected {requirement}", hint=hint, details={"expected": requirement})
 
 
-def instead(listen: str, upstream: str) -> str:
+def describe_address_change(listen: str, upstream: str) -> str:
     """Return a phrase that tells the user which address to use so that a client goes through the proxy."""
     scheme = INSECURE if upstream.startswith(HTTPS) else ""
     return f"{scheme}{listen} instead of {upstream}"
@@ -108,33 +114,33 @@ def format_address(host: str, port: int) -> str:
 
 def is_host(text: str) -> bool:
     """Return whether the text is a host name or an IP address without brackets."""
-    return _HOST.fullmatch(text) is not None or _ip(text) is not None
+    return _HOST_PATTERN.fullmatch(text) is not None or _parse_ip(text) is not None
 
 
 def is_loopback(host: str) -> bool:
     """Return whether the host is `localhost` or a loopback address."""
-    ip = _ip(host)
+    ip = _parse_ip(host)
     return host == "localhost" or (ip is not None and ip.is_loopback)
 
 
 def is_link_local(host: str) -> bool:
     """Return whether the host is a link-local address or the address of a cloud metadata service."""
-    ip = _ip(host.partition("%")[0])
-    return ip is not None and (ip.is_link_local or str(ip) in _METADATA)
+    ip = _parse_ip(host.partition("%")[0])
+    return ip is not None and (ip.is_link_local or str(ip) in _CLOUD_METADATA_ADDRESSES)
 
 
-def is_address(host: str) -> bool:
+def is_ip_address(host: str) -> bool:
     """Return whether the host is an IP address rather than a name."""
-    return _ip(host) is not None
+    return _parse_ip(host) is not None
 
 
 def is_wildcard(host: str) -> bool:
     """Return whether the host is `0.0.0.0` or `::`, which stand for all addresses of the machine."""
-    ip = _ip(host)
+    ip = _parse_ip(host)
     return ip is not None and ip.is_unspecified
 
 
-def _ip(text: str) -> IPv4Address | IPv6Address | None:
+def _parse_ip(text: str) -> IPv4Address | IPv6Address | None:
     import ipaddress  # Imported lazily, because few addresses need it.
 
     try:

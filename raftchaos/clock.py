@@ -37,15 +37,15 @@ class Backoff:
     """
 
     def __init__(self, initial_delay: float, max_delay: float) -> None:
-        self._first = self._next = min(initial_delay, max_delay)
-        self._longest = max_delay
+        self._initial_delay = self._next_delay = min(initial_delay, max_delay)
+        self._max_delay = max_delay
 
     def next(self) -> float:
         """Return the seconds to wait after another failure."""
-        delay = self._next
-        self._next = min(2 * self._next, self._longest)
+        delay = self._next_delay
+        self._next_delay = min(2 * self._next_delay, self._max_delay)
         return delay
 
     def reset(self) -> None:
         """Start again from the initial delay."""
-        self._next = self._first
+        self._next_delay = self._initial_delay

@@ -23,9 +23,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from raftchaos import limits
-from raftchaos.address import DEFAULT_API, is_host, is_loopback, is_wildcard, parse_address, parse_ports, parse_service
+from raftchaos.address import (
+    DEFAULT_API,
+    is_host,
+    is_loopback,
+    is_wildcard,
+    parse_address,
+    parse_port_range,
+    parse_service,
+)
 from raftchaos.errors import InvalidDocument, UsageError
-from raftchaos.files import absolute, read_text
+from raftchaos.files import absolute_path, read_text
 from raftchaos.hints import InspectWith
 
 if TYPE_CHECKING:
@@ -33,11 +41,11 @@ if TYPE_CHECKING:
     from raftchaos.model.problems import Origin, Problems
     from raftchaos.model.violations import Violation
 
-_OPTIONAL: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
+_OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
 # Certificates are renewed after half of their lifetime, so a cluster can be down for three days.
-_CERTIFICATE: Final = 7 * 24 * 3600.0
+_DEFAULT_CERTIFICATE_SECONDS: Final = 7 * 24 * 3600.0
 # Clients accept the certificate of a removed node until it expires.
-_CERTIFICATE_LONGEST: Final = 30 * 24 * 3600.0
+_MAX_CERTIFICATE_SECONDS: Final = 30 * 24 * 3600.0
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
@@ -73,7 +81,7 @@ class PeerSettings:
     """The user's own certificate. It requires `tls_key` and `tls_ca`, and the cluster then creates no CA."""
     tls_key: Path | None = None
     tls_ca: Path | None = None
-    certificate_seconds: float = _CERTIFICATE
+    certificate_seconds: float = _DEFAULT_CERTIFICATE_SECONDS
     """The lifetime of the certificates that this peer signs."""
     metrics_allow: tuple[str, ...] = ()
     """The networks (in CIDR notation) from which /metrics can be read without a token."""
@@ -96,8 +104,8 @@ class PeerSettings:
         return frozenset(parse_address(address, any_port=True)[1] for address in addresses if address)
 
 
-_KINDS: Final = {setting.name.replace("_", "-"): str(setting.type) for setting in fields(PeerSettings)}
-KEYS: Final = tuple(_KINDS)
+_TYPE_NAMES_BY_KEY: Final = {setting.name.replace("_", "-"): str(setting.type) for setting in fields(PeerSettings)}
+SETTING_KEYS: Final = tuple(_TYPE_NAMES_BY_KEY)
 
 
 def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> PeerSettings:
@@ -118,19 +126,19 @@ def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = N
     if "data-dir" not in values:
         values["data-dir"] = default_data_dir(name)
     converters: dict[str, Callable[[Any], object]] = {
-        **{key: absolute for key, type_name in _KINDS.items() if type_name.startswith("Path")},
-        "label": _labels,
-        "proxies": _proxies,
+        **{key: absolute_path for key, type_name in _TYPE_NAMES_BY_KEY.items() if type_name.startswith("Path")},
+        "label": _parse_labels,
+        "proxies": _parse_proxies,
         "metrics-allow": tuple,
         "notifiers": notifier_settings,
     }
     converted = {key: converters[key](value) if key in converters else value for key, value in values.items()}
     settings = PeerSettings(**{key.replace("-", "_"): value for key, value in converted.items()})  # type: ignore[arg-type]
-    _check(settings)
+    _check_settings(settings)
     return settings
 
 
-def _check(settings: PeerSettings) -> None:
+def _check_settings(settings: PeerSettings) -> None:
     listen = parse_address(settings.listen, what="--listen")
     raft = parse_address(settings.raft_listen, what="--raft-listen")
     if listen == raft:
@@ -155,8 +163,8 @@ def _check(settings: PeerSettings) -> None:
             )
     _check_identity(settings)
     _check_toxiproxy(settings)
-    if len(settings.proxies) > limits.PROXIES:
-        raise UsageError(f"found {len(settings.proxies)} proxies, expected at most {limits.PROXIES}")
+    if len(settings.proxies) > limits.MAX_PROXIES:
+        raise UsageError(f"found {len(settings.proxies)} proxies, expected at most {limits.MAX_PROXIES}")
 
 
 def _check_toxiproxy(settings: PeerSettings) -> None:
@@ -174,9 +182,9 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
         )
 
 
-def _proxies(proxies: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
+def _parse_proxies(proxies: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
     return tuple(
-        (proxy["name"], proxy["listen"], proxy["upstream"], *(proxy.get(key, "") for key in _OPTIONAL))
+        (proxy["name"], proxy["listen"], proxy["upstream"], *(proxy.get(key, "") for key in _OPTIONAL_PROXY_KEYS))
         for proxy in proxies
     )
 
@@ -187,9 +195,9 @@ def _check_identity(settings: PeerSettings) -> None:
         raise UsageError("found some of --tls-cert, --tls-key and --tls-ca, expected all of them or none")
     if any(tls_files) and settings.insecure:
         raise UsageError("found --tls-cert and --insecure, expected one of them")
-    if not 1 <= settings.certificate_seconds <= _CERTIFICATE_LONGEST:
+    if not 1 <= settings.certificate_seconds <= _MAX_CERTIFICATE_SECONDS:
         raise UsageError(
-            f"found certificate-seconds {settings.certificate_seconds:g}, expected 1 to {_CERTIFICATE_LONGEST:g}"
+            f"found certificate-seconds {settings.certificate_seconds:g}, expected 1 to {_MAX_CERTIFICATE_SECONDS:g}"
         )
     for network in settings.metrics_allow:
         try:
@@ -200,12 +208,12 @@ def _check_identity(settings: PeerSettings) -> None:
 
 def default_name() -> str:
     """Return the default name of a peer, which is derived from the host name."""
-    return name_from(socket.gethostname().partition(".")[0]) or "node-1"
+    return sanitize_name(socket.gethostname().partition(".")[0]) or "node-1"
 
 
-def name_from(text: str) -> str:
+def sanitize_name(text: str) -> str:
     """Reduce a text to a valid name. The result may be empty."""
-    return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.NAME].strip("-")
+    return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.MAX_NAME_LENGTH].strip("-")
 
 
 def default_data_dir(name: str) -> Path:
@@ -215,10 +223,10 @@ def default_data_dir(name: str) -> Path:
         HostEnvironmentError: The user has no home directory.
     """
     state_home = os.environ.get("XDG_STATE_HOME") or "~/.local/state"
-    return absolute(state_home) / "raftchaos" / name
+    return absolute_path(state_home) / "raftchaos" / name
 
 
-def data_dir_here() -> Path:
+def find_local_data_dir() -> Path:
     """Return the data directory of this user's peer on this machine.
 
     If there are several, this is the directory of the peer with the default name.
@@ -254,7 +262,7 @@ def read_config(path: Path) -> dict[str, Any]:
 
     problems = Problems()
     documents = read_yaml(read_text(path), str(path), problems)
-    _tell(problems)
+    _raise_config_problems(problems)
     if not documents:
         return {}
     if len(documents) > 1:
@@ -266,11 +274,11 @@ def read_config(path: Path) -> dict[str, Any]:
         _check_keys(data, origin, problems)
     else:
         problems.add(origin, (), "no mapping", WrongType("a mapping of settings, such as `name: node-1`"))
-    _tell(problems)
+    _raise_config_problems(problems)
     return data
 
 
-def _tell(problems: Problems) -> None:
+def _raise_config_problems(problems: Problems) -> None:
     """Raise InvalidDocument if there are problems, replacing its default hint, which is about experiments."""
     try:
         problems.raise_if_any()
@@ -281,24 +289,24 @@ def _tell(problems: Problems) -> None:
 
 def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> None:
     from raftchaos.model.notifiers import check_notifiers
-    from raftchaos.model.problems import shown
+    from raftchaos.model.problems import format_value
     from raftchaos.model.violations import UnknownField, WrongType
 
     for key, value in data.items():
-        if key not in KEYS:
-            problems.add(origin, (key,), "an unknown setting", UnknownField(tuple(KEYS)), word=key)
-        elif _KINDS[key].startswith(("str", "Path", "Literal")) and not isinstance(value, str):
-            problems.add(origin, (key,), shown(value), WrongType("a text"))
-        elif _KINDS[key] == "bool" and not isinstance(value, bool):
-            problems.add(origin, (key,), shown(value), WrongType("true or false"))
-        elif _KINDS[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
-            problems.add(origin, (key,), shown(value), WrongType("a number of seconds"))
+        if key not in SETTING_KEYS:
+            problems.add(origin, (key,), "an unknown setting", UnknownField(tuple(SETTING_KEYS)), word=key)
+        elif _TYPE_NAMES_BY_KEY[key].startswith(("str", "Path", "Literal")) and not isinstance(value, str):
+            problems.add(origin, (key,), format_value(value), WrongType("a text"))
+        elif _TYPE_NAMES_BY_KEY[key] == "bool" and not isinstance(value, bool):
+            problems.add(origin, (key,), format_value(value), WrongType("true or false"))
+        elif _TYPE_NAMES_BY_KEY[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
+            problems.add(origin, (key,), format_value(value), WrongType("a number of seconds"))
         elif key == "metrics-allow" and not (
             isinstance(value, list) and all(isinstance(network, str) for network in value)
         ):
-            problems.add(origin, (key,), shown(value), WrongType("a list of networks"))
+            problems.add(origin, (key,), format_value(value), WrongType("a list of networks"))
         elif key == "label" and not isinstance(value, dict | list):
-            problems.add(origin, (key,), shown(value), WrongType("a mapping such as {zone: eu-1}"))
+            problems.add(origin, (key,), format_value(value), WrongType("a mapping such as {zone: eu-1}"))
         elif key == "proxies":
             _check_proxies(value, origin, problems)
         elif key == "notifiers":
@@ -307,36 +315,36 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
 
 def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
     from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
-    from raftchaos.model.problems import shown
+    from raftchaos.model.problems import format_value
     from raftchaos.model.violations import DuplicateName, InvalidValue, UnknownField, WrongType
 
     required_keys = "name", "listen", "upstream"
     if not isinstance(value, list):
-        problems.add(origin, ("proxies",), shown(value), WrongType("a list of {name, listen, upstream}"))
+        problems.add(origin, ("proxies",), format_value(value), WrongType("a list of {name, listen, upstream}"))
         return
     used_names: set[str] = set()
     for index, proxy in enumerate(value):
         proxy_path = ("proxies", index)
         if not isinstance(proxy, dict):
-            problems.add(origin, proxy_path, shown(proxy), WrongType("{name, listen, upstream}"))
+            problems.add(origin, proxy_path, format_value(proxy), WrongType("{name, listen, upstream}"))
             continue
-        known_keys = (*required_keys, *_OPTIONAL)
+        known_keys = (*required_keys, *_OPTIONAL_PROXY_KEYS)
         for key in proxy.keys() - set(known_keys):
             problems.add(origin, (*proxy_path, key), "an unknown field", UnknownField(known_keys), word=key)
-        for key in (*required_keys, *(proxy.keys() & set(_OPTIONAL))):
+        for key in (*required_keys, *(proxy.keys() & set(_OPTIONAL_PROXY_KEYS))):
             text = proxy.get(key)
-            if isinstance(text, str) and key in _OPTIONAL and not (key == "cluster" and text):
+            if isinstance(text, str) and key in _OPTIONAL_PROXY_KEYS and not (key == "cluster" and text):
                 continue
             if not isinstance(text, str):
-                problems.add(origin, (*proxy_path, key), shown(text), WrongType("a text"))
+                problems.add(origin, (*proxy_path, key), format_value(text), WrongType("a text"))
             elif key == "name" and not is_proxy_name(text):
-                problems.add(origin, (*proxy_path, key), shown(text), InvalidValue(PROXY_NAME_RULE))
+                problems.add(origin, (*proxy_path, key), format_value(text), InvalidValue(PROXY_NAME_RULE))
             elif key == "name" and text in used_names:
                 problems.add(origin, (*proxy_path, key), f"{text} again", DuplicateName("each name once"))
             elif key == "name":
                 used_names.add(text)
             elif violation := _validate_address(key, text):
-                problems.add(origin, (*proxy_path, key), shown(text), violation)
+                problems.add(origin, (*proxy_path, key), format_value(text), violation)
 
 
 def _validate_address(key: str, text: str) -> Violation | None:
@@ -346,7 +354,7 @@ def _validate_address(key: str, text: str) -> Violation | None:
         if key == "upstream":
             parse_service(text, what=key)
         elif key == "cluster":
-            parse_ports(text, what=key)
+            parse_port_range(text, what=key)
         else:
             parse_address(text, what=key, any_port=True)
     except UsageError as error:
@@ -354,7 +362,7 @@ def _validate_address(key: str, text: str) -> Violation | None:
     return None
 
 
-def _labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:
+def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:
     """Parse labels from a mapping or from a list of `KEY=VALUE` strings."""
     from raftchaos.model.names import LABEL_RULE, is_label
 
@@ -365,8 +373,8 @@ def _labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str
         for text in labels:
             if "=" not in str(text):
                 raise UsageError(f"found the label {text!r}, expected KEY=VALUE, for example zone=eu-1")
-    if len(pairs) > limits.LABELS:
-        raise UsageError(f"found {len(pairs)} labels, expected at most {limits.LABELS}")
+    if len(pairs) > limits.MAX_LABELS:
+        raise UsageError(f"found {len(pairs)} labels, expected at most {limits.MAX_LABELS}")
     for key, value in pairs:
         for part in (key, value):
             if not isinstance(part, str):  # YAML parses an unquoted 1 as a number.

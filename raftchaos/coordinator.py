@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftchaos.client import Client
-from raftchaos.errors import MachineUnusable, UsageError
+from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.subprocesses.launch import READY_TIMEOUT, PeerProcess
 
 Json = dict[str, Any]
-_POLL = 0.1
+_POLL_INTERVAL_SECONDS = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,8 +138,8 @@ class DistributedCoordinator:
     def __init__(self, name: str, *, address: str | None = None, directory: str | Path | None = None) -> None:
         self.name = name
         self._address = address
-        self._given = Path(directory) if directory is not None else None
-        self._temporary: tempfile.TemporaryDirectory[str] | None = None
+        self._user_directory = Path(directory) if directory is not None else None
+        self._temporary_directory: tempfile.TemporaryDirectory[str] | None = None
         self._peers: dict[str, PeerProcess] = {}
         self._client: Client | None = None
 
@@ -198,7 +198,7 @@ class DistributedCoordinator:
         if name in self._peers:
             raise UsageError(f"there is a peer {name!r} already", hint="give each node a name of its own")
         await self._start_peer(name, client.peers[0])
-        return await self._active(name)
+        return await self._wait_until_active(name)
 
     async def create_task(self, scenario: OrchestratedScenario) -> TaskHandle:
         """Submit an experiment.
@@ -220,9 +220,9 @@ class DistributedCoordinator:
         while self._peers:
             _, peer = self._peers.popitem()
             await peer.stop()
-        if self._temporary is not None:
-            temporary = self._temporary
-            self._temporary = None
+        if self._temporary_directory is not None:
+            temporary = self._temporary_directory
+            self._temporary_directory = None
             await asyncio.to_thread(temporary.cleanup)
 
     async def _start_peer(self, name: str, join: str | None) -> None:
@@ -239,20 +239,20 @@ class DistributedCoordinator:
             await self._client.close()
         self._client = Client([peer.listen for peer in self._peers.values()])
 
-    async def _active(self, name: str) -> NodeView:
+    async def _wait_until_active(self, name: str) -> NodeView:
         try:
             async with asyncio.timeout(READY_TIMEOUT):
                 while True:
                     for node in await self.client.nodes():
                         if node.name == name and node.status == "active":
                             return node
-                    await asyncio.sleep(_POLL)
+                    await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         except TimeoutError:
-            raise MachineUnusable(f"{name} was not active within {READY_TIMEOUT:.0f} s") from None
+            raise HostEnvironmentError(f"{name} was not active within {READY_TIMEOUT:.0f} s") from None
 
     def _directory(self) -> Path:
-        if self._given is not None:
-            return self._given
-        if self._temporary is None:
-            self._temporary = tempfile.TemporaryDirectory(prefix="raftchaos-", ignore_cleanup_errors=True)
-        return Path(self._temporary.name)
+        if self._user_directory is not None:
+            return self._user_directory
+        if self._temporary_directory is None:
+            self._temporary_directory = tempfile.TemporaryDirectory(prefix="raftchaos-", ignore_cleanup_errors=True)
+        return Path(self._temporary_directory.name)

@@ -174,7 +174,7 @@ class Unreachable(RaftchaosError):
     )
 
 
-class MachineUnusable(RaftchaosError):
+class HostEnvironmentError(RaftchaosError):
     """This machine cannot run the peer, for example because a port is taken or a directory is not writable."""
 
     spec = ErrorSpec(
@@ -186,7 +186,7 @@ class MachineUnusable(RaftchaosError):
     )
 
 
-class DataCorrupt(MachineUnusable):
+class DataCorrupt(HostEnvironmentError):
     """A file in the data directory is damaged. The peer never falls back to starting with empty state."""
 
     spec = ErrorSpec(
@@ -198,7 +198,7 @@ class DataCorrupt(MachineUnusable):
     )
 
 
-class UnsupportedFormat(MachineUnusable):
+class UnsupportedFormat(HostEnvironmentError):
     """Stored data has a format version that this build does not read. It is intact, and is left as it is."""
 
     spec = ErrorSpec("unsupported-format", 500, 5, True, "use the build of raftchaos that wrote it")
@@ -253,7 +253,7 @@ class ApiServerFailed(RaftchaosError):
         self.status = status
 
 
-def all_errors() -> dict[str, type[RaftchaosError]]:
+def error_classes_by_code() -> dict[str, type[RaftchaosError]]:
     """Return all error classes, keyed by their code."""
     classes_by_code: dict[str, type[RaftchaosError]] = {}
     pending: list[type[RaftchaosError]] = [RaftchaosError]
@@ -264,22 +264,22 @@ def all_errors() -> dict[str, type[RaftchaosError]]:
     return classes_by_code
 
 
-def error_of_problem(data: bytes) -> RaftchaosError:
+def error_from_problem(data: bytes) -> RaftchaosError:
     """Rebuild the error from a peer's problem+json response. Raises ValueError if the data is not one."""
     try:
         problem = json.loads(data)
         code = str(problem["code"])
         detail = str(problem["detail"])
-        return error_of_code(code, detail, hint=decode_hint(problem), details=problem.get("details"))
+        return error_from_code(code, detail, hint=decode_hint(problem), details=problem.get("details"))
     except (KeyError, TypeError) as error:
         raise ValueError(f"it is not a peer's problem+json response: {error!r}") from None
 
 
-def error_of_code(
+def error_from_code(
     code: str, message: str, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
 ) -> RaftchaosError:
     """Create the error that has this code, or a plain `RaftchaosError` if this release does not know the code."""
-    error_class = all_errors().get(code)
+    error_class = error_classes_by_code().get(code)
     if error_class is None:
         return RaftchaosError(message, hint=hint or f"its code is {code!r}", details=details)
     return error_class(message, hint=hint, details=details)

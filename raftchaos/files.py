@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.errors import DataCorrupt, MachineUnusable, UsageError
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, UsageError
 from raftchaos.hints import RunCommand
 
-NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
+DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
 """The error numbers for a full disk (no blocks or no inodes) and for an exhausted quota."""
-_SOCKET_NAME: Final = 107  # The kernel's limit for the path of a Unix socket.
+_MAX_SOCKET_PATH_BYTES: Final = 107  # The kernel's limit for the path of a Unix socket.
 
 
-def absolute(path: Path | str) -> Path:
+def absolute_path(path: Path | str) -> Path:
     """Return the absolute path, with `~` expanded.
 
     Raises:
@@ -29,7 +29,7 @@ def absolute(path: Path | str) -> Path:
     try:
         return Path(path).expanduser().absolute()
     except RuntimeError:
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"found no home directory for the user {os.geteuid()}, which {path} needs",
             hint=RunCommand("set the variable HOME, or name a folder", "raftchaos peer --data-dir DIR"),
         ) from None
@@ -47,16 +47,16 @@ def write_atomically(path: Path, data: bytes) -> None:
     try:
         # A crash may have left this file, or an attacker may have created it in order to read the data.
         temporary.unlink(missing_ok=True)
-        write_new(temporary, data, os.O_EXCL | os.O_NOFOLLOW)
+        write_synced(temporary, data, os.O_EXCL | os.O_NOFOLLOW)
         os.replace(temporary, path)
-        sync_folder(path.parent)
+        sync_directory(path.parent)
     except OSError as error:
         with contextlib.suppress(OSError):
             temporary.unlink(missing_ok=True)  # The disk may be full, so free the space.
-        raise MachineUnusable(f"cannot write {path}: {error.strerror}") from error
+        raise HostEnvironmentError(f"cannot write {path}: {error.strerror}") from error
 
 
-def write_new(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:
+def write_synced(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:
     """Write a file with mode 0600 and sync its content, but not its directory entry. Raises OSError."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | flags, 0o600)
     try:
@@ -73,7 +73,7 @@ def write_all(descriptor: int, data: bytes) -> None:
         view = view[os.write(descriptor, view) :]
 
 
-def read_regular(path: Path, max_bytes: int) -> bytes:
+def read_regular_file(path: Path, max_bytes: int) -> bytes:
     """Read up to `max_bytes` from the start of a file whose path is not trusted.
 
     Unlike a plain `open`, this does not block on a FIFO without a writer.
@@ -111,19 +111,19 @@ def read_bytes(path: Path) -> bytes:
         if path.is_dir():
             raise UsageError(f"{path} is a folder, expected a file", hint="name the files in it")
         size = path.stat().st_size
-        if size > limits.DOCUMENT:
-            raise UsageError(f"{path} has {size:,} bytes, expected at most {limits.DOCUMENT:,}", hint=hint)
+        if size > limits.MAX_DOCUMENT_BYTES:
+            raise UsageError(f"{path} has {size:,} bytes, expected at most {limits.MAX_DOCUMENT_BYTES:,}", hint=hint)
         with path.open("rb") as file:
-            data = file.read(limits.DOCUMENT + 1)  # Pipes and devices do not report a size.
+            data = file.read(limits.MAX_DOCUMENT_BYTES + 1)  # Pipes and devices do not report a size.
     except (OSError, ValueError) as error:  # A null character in the path raises ValueError.
         reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"{path} cannot be read: {reason}", hint="check the path and its permissions") from None
-    if len(data) > limits.DOCUMENT:
-        raise UsageError(f"{path} has more than {limits.DOCUMENT:,} bytes", hint=hint)
+    if len(data) > limits.MAX_DOCUMENT_BYTES:
+        raise UsageError(f"{path} has more than {limits.MAX_DOCUMENT_BYTES:,} bytes", hint=hint)
     return data
 
 
-def identity_of(folder: Path) -> str:
+def directory_id(folder: Path) -> str:
     """Return a string that identifies a directory on this machine, for use in machine-wide names.
 
     The path is not enough: containers that share a network, a process namespace or /run may each have their own
@@ -134,9 +134,9 @@ def identity_of(folder: Path) -> str:
 
 
 @contextlib.contextmanager
-def socket_name(path: Path) -> Iterator[str]:
+def short_socket_path(path: Path) -> Iterator[str]:
     """Yield a path to a Unix socket that fits the kernel's length limit. Raises OSError."""
-    if len(os.fsencode(path)) <= _SOCKET_NAME:
+    if len(os.fsencode(path)) <= _MAX_SOCKET_PATH_BYTES:
         yield str(path)
         return
     directory_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -182,7 +182,7 @@ def _open_existing(path: Path) -> int:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
 
-def sync_folder(folder: Path) -> None:
+def sync_directory(folder: Path) -> None:
     """Flush the entries of a directory to stable storage."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -191,6 +191,6 @@ def sync_folder(folder: Path) -> None:
         os.close(descriptor)
 
 
-def corrupt(path: Path | str, reason: str) -> DataCorrupt:
+def corruption_error(path: Path | str, reason: str) -> DataCorrupt:
     """Return the error that reports a damaged file."""
     return DataCorrupt(f"{path} is damaged: {reason}", details={"file": str(path)})

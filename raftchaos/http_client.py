@@ -14,7 +14,7 @@ from typing import Any
 import aiohttp
 
 
-class NoAnswer(aiohttp.ClientConnectionError):
+class NoResponseError(aiohttp.ClientConnectionError):
     """The connection closed before a response arrived, so it is unknown whether the request took effect."""
 
 
@@ -23,35 +23,35 @@ def http_session(base_url: str | None = None, **options: Any) -> aiohttp.ClientS
 
     Requests raise `aiohttp.ClientError` as usual, and `NoResponseError` where aiohttp would have retried.
     """
-    return aiohttp.ClientSession(base_url, middlewares=(_once,), **options)
+    return aiohttp.ClientSession(base_url, middlewares=(_prevent_retry,), **options)
 
 
-async def _once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+async def _prevent_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:
         raise  # Nothing was sent, and aiohttp does not retry this.
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        raise NoAnswer(str(error) or "the connection was closed without a response") from error
+        raise NoResponseError(str(error) or "the connection was closed without a response") from error
 
 
-def words_of(error: Exception) -> str:
+def describe_request_error(error: Exception) -> str:
     """Describe briefly why a request failed. The URL is omitted, because it may be a secret."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError | aiohttp.ClientConnectorSSLError):
         cause = getattr(error, "certificate_error", None) or error.os_error
         return f"its certificate is not trusted, or TLS failed: {getattr(cause, 'verify_message', '') or 'not TLS'}"
     if isinstance(error, aiohttp.ClientConnectorError):
-        return f"cannot connect to it: {reason_of(error.os_error)}"
+        return f"cannot connect to it: {describe_connect_error(error.os_error)}"
     if isinstance(error, aiohttp.ClientHttpProxyError):
         return f"an intermediate proxy responded with {error.status}"
     if isinstance(error, aiohttp.ClientResponseError):
         return "its response is not HTTP, or its headers are too long"
-    if isinstance(error, NoAnswer):
+    if isinstance(error, NoResponseError):
         return "the connection ended without a response"
     return f"the connection failed ({type(error).__name__})"
 
 
-def reason_of(error: OSError) -> str:
+def describe_connect_error(error: OSError) -> str:
     """Return the system's reason for a failed connection, without the address that asyncio and others add."""
     if isinstance(error, socket.gaierror):
         return "its host name cannot be resolved"

@@ -10,29 +10,32 @@ from typing import Any, Final
 from jsonpath import JSONPathEnvironment, JSONPathError
 from jsonpath.function_extensions import ExpressionType, FilterFunction
 
-from raftchaos.patterns import problem_of, search
+from raftchaos.patterns import search, validate_regex
 
 
-class _Matches(FilterFunction):
+class _RegexFunction(FilterFunction):
     """The filter functions `match` and `search`, implemented with RE2 because the library's engine backtracks."""
 
     arg_types = [ExpressionType.VALUE, ExpressionType.VALUE]  # noqa: RUF012 - the base class declares it this way
     return_type = ExpressionType.LOGICAL
 
     def __init__(self, *, full_match: bool) -> None:
-        self._whole = full_match
+        self._full_match = full_match
 
     def __call__(self, value: object, pattern: object) -> bool:
-        if not (isinstance(value, str) and isinstance(pattern, str)) or problem_of(pattern):
+        if not (isinstance(value, str) and isinstance(pattern, str)) or validate_regex(pattern):
             return False  # The RFC requires false rather than an error.
-        return search(pattern, value, full_match=self._whole)
+        return search(pattern, value, full_match=self._full_match)
 
 
 _ENVIRONMENT: Final = JSONPathEnvironment(strict=True)
-_ENVIRONMENT.function_extensions |= {"match": _Matches(full_match=True), "search": _Matches(full_match=False)}
+_ENVIRONMENT.function_extensions |= {
+    "match": _RegexFunction(full_match=True),
+    "search": _RegexFunction(full_match=False),
+}
 
 
-def problem_of_path(path: str) -> str | None:
+def validate_json_path(path: str) -> str | None:
     """Return the reason why a JSONPath is invalid, or None if it is valid."""
     try:
         _ENVIRONMENT.compile(path)
@@ -41,7 +44,7 @@ def problem_of_path(path: str) -> str | None:
     return None
 
 
-def find(path: str, data: Any) -> list[Any]:
+def find_all(path: str, data: Any) -> list[Any]:
     """Return all values that a valid JSONPath selects.
 
     Raises:

@@ -19,27 +19,27 @@ from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import ApiServerFailed, UsageError
 
 if TYPE_CHECKING:
-    from raftchaos.model.mandate import Mandate
+    from raftchaos.model.mandate import Impersonation
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """The directory with a pod's credentials: `token`, which Kubernetes rotates, and `ca.crt`."""
-GONE: Final = 404
+HTTP_NOT_FOUND: Final = 404
 """The HTTP status for a resource that does not exist."""
 JSON_PATCH: Final = "application/json-patch+json"
 NODE_LABEL: Final = "kubernetes-node"
 """The label with which a peer names the Kubernetes node that it runs on."""
-CONSENT: Final = "raftchaos.io/chaos"
+CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation with which a namespace, a pod or a node opts in to faults, by the value `enabled`."""
-REVIEWS: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
+ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 """The path of the SubjectAccessReview API, which checks a user's permissions."""
 
-_ANSWER: Final = 5.0  # The API server usually responds within milliseconds.
-_BYTES: Final = 32 * 1024 * 1024  # This is enough for a few thousand pods.
+_TIMEOUT_SECONDS: Final = 5.0  # The API server usually responds within milliseconds.
+_MAX_RESPONSE_BYTES: Final = 32 * 1024 * 1024  # This is enough for a few thousand pods.
 
 Json = dict[str, Any]
 
 
-def server_of_pod() -> str:
+def in_cluster_url() -> str:
     """Return the URL of the API server from the pod's environment. Raises UsageError outside a pod."""
     host = os.environ.get("KUBERNETES_SERVICE_HOST", "")
     port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
@@ -53,38 +53,38 @@ def server_of_pod() -> str:
     return f"https://{host}:{port}"
 
 
-def pods_with(server: Kubernetes, namespace: str, labels: Mapping[str, str]) -> list[Json]:
+def list_pods(server: Kubernetes, namespace: str, labels: Mapping[str, str]) -> list[Json]:
     """Return the pods in a namespace that have all of these labels. Raises ApiServerFailed."""
-    return _with(server, f"/api/v1/namespaces/{namespace}/pods", labels)
+    return _list_by_labels(server, f"/api/v1/namespaces/{namespace}/pods", labels)
 
 
-def nodes_with(server: Kubernetes, labels: Mapping[str, str]) -> frozenset[str]:
+def list_node_names(server: Kubernetes, labels: Mapping[str, str]) -> frozenset[str]:
     """Return the names of the nodes that have all of these labels. Raises ApiServerFailed."""
-    return frozenset(node["metadata"]["name"] for node in _with(server, "/api/v1/nodes", labels))
+    return frozenset(node["metadata"]["name"] for node in _list_by_labels(server, "/api/v1/nodes", labels))
 
 
-def _with(server: Kubernetes, path: str, labels: Mapping[str, str]) -> list[Json]:
-    resources: list[Json] = server.get(f"{path}?{urlencode({'labelSelector': labels_text(labels)})}")["items"]
+def _list_by_labels(server: Kubernetes, path: str, labels: Mapping[str, str]) -> list[Json]:
+    resources: list[Json] = server.get(f"{path}?{urlencode({'labelSelector': label_selector(labels)})}")["items"]
     return resources
 
 
-def labels_text(labels: Mapping[str, str]) -> str:
+def label_selector(labels: Mapping[str, str]) -> str:
     """Format labels as a selector, in the syntax of kubectl."""
     return ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
 
 
-def consent(resource: Json, default: str = "") -> str:
+def consent_annotation(resource: Json, default: str = "") -> str:
     """Return the value of a resource's consent annotation. The value `enabled` allows faults."""
-    return str((resource["metadata"].get("annotations") or {}).get(CONSENT, default))
+    return str((resource["metadata"].get("annotations") or {}).get(CONSENT_ANNOTATION, default))
 
 
-def maker_of(metadata: Json) -> tuple[str, str]:
+def controller_of(metadata: Json) -> tuple[str, str]:
     """Return the kind and name of the controller that owns and recreates a resource, or two empty strings."""
     owners = (owner for owner in metadata.get("ownerReferences", []) if owner.get("controller"))
     return next(((owner["kind"], owner["name"]) for owner in owners), ("", ""))
 
 
-def review_of(impersonation: Mandate, namespace: str) -> Json:
+def build_access_review(impersonation: Impersonation, namespace: str) -> Json:
     """Build a SubjectAccessReview that checks whether a user may create ChaosOrchestrations in a namespace.
 
     An empty namespace stands for all namespaces, which is the permission that faults on nodes require.
@@ -109,13 +109,13 @@ def is_allowed(review: Json) -> bool:
     return isinstance(status, dict) and status.get("allowed") is True
 
 
-def may_not(user: str, namespace: str) -> str:
+def describe_denial(user: str, namespace: str) -> str:
     """Return the message for a user who failed the access review."""
     scope = f"the namespace {namespace}" if namespace else "all namespaces, which is needed for what belongs to a node"
     return f"{user} may not create ChaosOrchestrations in {scope}"
 
 
-def refusal(status: int, data: bytes) -> ApiServerFailed:
+def error_from_response(status: int, data: bytes) -> ApiServerFailed:
     """Return the error for a response with a failure status."""
     try:
         message = json.loads(data)["message"]
@@ -124,7 +124,7 @@ def refusal(status: int, data: bytes) -> ApiServerFailed:
     return ApiServerFailed(f"the API server: {message}", status)
 
 
-def parsed(data: bytes) -> Json:
+def parse_json_object(data: bytes) -> Json:
     """Parse a response body or one event of a watch. Raises ApiServerFailed unless it is a JSON object."""
     try:
         document = json.loads(data)
@@ -140,45 +140,45 @@ class Kubernetes:
     """A client for one API server."""
 
     url: str
-    account: Path | None = SERVICE_ACCOUNT
+    account_dir: Path | None = SERVICE_ACCOUNT
     """The service account's directory. None disables TLS and the token, as for `kubectl proxy`, which adds its own."""
-    patience: float = _ANSWER
+    timeout: float = _TIMEOUT_SECONDS
     """The seconds to wait for a response."""
-    largest: int = _BYTES
+    max_response_bytes: int = _MAX_RESPONSE_BYTES
 
     def get(self, path: str) -> Json:
         """Return a resource or a list of resources. Raises ApiServerFailed."""
-        return self.ask("GET", path)
+        return self.request("GET", path)
 
-    def ask(self, method: str, path: str, body: object = None, content_type: str = "application/json") -> Json:
+    def request(self, method: str, path: str, body: object = None, content_type: str = "application/json") -> Json:
         """Send one request with an optional JSON body, and return the parsed response. Raises ApiServerFailed."""
         try:
             url = urlsplit(self.url)
             response = fetch(
-                HttpEndpoint(url.netloc, self.tls()),
+                HttpEndpoint(url.netloc, self.tls_context()),
                 method,
                 url.path + path,
-                headers={**self.credentials(), "Content-Type": content_type},
+                headers={**self.auth_headers(), "Content-Type": content_type},
                 body=None if body is None else json.dumps(body).encode(),
-                timeout=self.patience,
-                max_bytes=self.largest,
+                timeout=self.timeout,
+                max_bytes=self.max_response_bytes,
             )
         except (OSError, ValueError) as error:
-            raise self.failed(str(error) or type(error).__name__) from error
+            raise self.connection_error(str(error) or type(error).__name__) from error
         if response.status >= 300:
-            raise refusal(response.status, response.body)
-        return parsed(response.body)
+            raise error_from_response(response.status, response.body)
+        return parse_json_object(response.body)
 
-    def credentials(self) -> dict[str, str]:
+    def auth_headers(self) -> dict[str, str]:
         """Return the authentication headers. The token is read each time, because it rotates hourly. Raises OSError."""
-        if self.account is None:
+        if self.account_dir is None:
             return {}
-        return {"Authorization": f"Bearer {(self.account / 'token').read_text().strip()}"}
+        return {"Authorization": f"Bearer {(self.account_dir / 'token').read_text().strip()}"}
 
-    def tls(self) -> ssl.SSLContext | None:
+    def tls_context(self) -> ssl.SSLContext | None:
         """Return the TLS context that verifies the server, or None without a service account. Raises OSError."""
-        return None if self.account is None else ssl.create_default_context(cafile=self.account / "ca.crt")
+        return None if self.account_dir is None else ssl.create_default_context(cafile=self.account_dir / "ca.crt")
 
-    def failed(self, reason: str) -> ApiServerFailed:
+    def connection_error(self, reason: str) -> ApiServerFailed:
         """Return the error for a request that got no response."""
         return ApiServerFailed(f"the API server at {self.url}: {reason}")

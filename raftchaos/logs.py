@@ -32,19 +32,19 @@ _TASK_LINE_BURST: Final = 1_000
 _TASK_LINES_PER_SECOND: Final = 0.1
 """The sustained rate of lines about tasks, which amounts to 15 MB per week."""
 
-VARIABLE: Final = "RAFTCHAOS_LOG"
-JSON: Final = "json"
-_FLUSH: Final = 1.0
-_WORD: Final = 32
-_KINDS: Final = 5  # A summary groups suppressed lines by their first word, and names this many groups.
-_MINUTE: Final = 60.0
-_CONTROLS: Final = {code: repr(chr(code))[1:-1] for code in (*range(32), *range(127, 160))}
+LOG_SETTINGS_VARIABLE: Final = "RAFTCHAOS_LOG"
+JSON_FORMAT: Final = "json"
+_FLUSH_TIMEOUT_SECONDS: Final = 1.0
+_MAX_FIRST_WORD_LENGTH: Final = 32
+_MAX_SUMMARY_GROUPS: Final = 5  # A summary groups suppressed lines by their first word, and names this many groups.
+_SUMMARY_INTERVAL_SECONDS: Final = 60.0
+_CONTROL_CHARACTER_ESCAPES: Final = {code: repr(chr(code))[1:-1] for code in (*range(32), *range(127, 160))}
 _TASK: ContextVar[str] = ContextVar("TASK", default="")
 _RUN: ContextVar[str] = ContextVar("RUN", default="")
 
 
 @contextlib.contextmanager
-def about(*, task: str = "", run: str = "") -> Iterator[None]:
+def log_context(*, task: str = "", run: str = "") -> Iterator[None]:
     """Attribute the log lines of this block, and of the asyncio tasks that it creates, to a task and a run."""
     task_token = _TASK.set(task)
     run_token = _RUN.set(run)
@@ -57,30 +57,30 @@ def about(*, task: str = "", run: str = "") -> Iterator[None]:
 
 def set_up(level: str, log_format: str, node: str) -> None:
     """Set up logging for the main process and its future children. `level` is a case-insensitive level name."""
-    os.environ[VARIABLE] = f"{level.upper()} {log_format} {node}"
+    os.environ[LOG_SETTINGS_VARIABLE] = f"{level.upper()} {log_format} {node}"
     set_up_child("main")
 
 
 def set_up_child(component: str) -> None:
     """Set up logging with the settings of the main process, or as plain text at INFO if there are none."""
-    level, log_format, node = _told()
-    handler = StandardError()
-    handler.setFormatter(JsonLines(node, component) if log_format == JSON else Console())
+    level, log_format, node = _inherited_settings()
+    handler = NonBlockingStderrHandler()
+    handler.setFormatter(JsonLinesFormatter(node, component) if log_format == JSON_FORMAT else ConsoleFormatter())
     _install(handler, level)
-    if log_format == JSON:
-        sys.excepthook = _crash
+    if log_format == JSON_FORMAT:
+        sys.excepthook = _log_uncaught_exception
 
 
-def set_up_kept() -> Kept:
+def set_up_buffered() -> RingBufferHandler:
     """Set up logging into a buffer, from which the main process collects the lines."""
-    handler = Kept()
-    _install(handler, _told()[0])
+    handler = RingBufferHandler()
+    _install(handler, _inherited_settings()[0])
     return handler
 
 
-def _told() -> tuple[str, str, str]:
+def _inherited_settings() -> tuple[str, str, str]:
     """Return the log level, the log format and the node name that the main process put into the environment."""
-    words = (os.environ.get(VARIABLE) or "").split()
+    words = (os.environ.get(LOG_SETTINGS_VARIABLE) or "").split()
     is_valid = len(words) == 3 and isinstance(logging.getLevelName(words[0]), int)
     return (words[0], words[1], words[2]) if is_valid else ("INFO", "console", "")
 
@@ -91,75 +91,81 @@ def _install(handler: logging.Handler, level: str) -> None:
     logging.raiseExceptions = False  # The reader may be gone, in which case lines are dropped silently.
 
 
-def _crash(error_type: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+def _log_uncaught_exception(
+    error_type: type[BaseException], error: BaseException, traceback: TracebackType | None
+) -> None:
     logging.getLogger("raftchaos").critical("the process ends: %s", error, exc_info=(error_type, error, traceback))
 
 
-class StandardError(logging.Handler):
+class NonBlockingStderrHandler(logging.Handler):
     """A handler that drops lines rather than block, and reports their number once it can write again."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._lost = 0
-        self._file = -1
-        self._lines: queue.Queue[bytes] | None = None
+        self._dropped_lines = 0
+        self._fd = -1
+        self._file_queue: queue.Queue[bytes] | None = None
         """The lines that wait for the writer thread, if standard error is a regular file."""
-        self._brief = {level: Brief() for level in (logging.INFO, logging.WARNING)}
+        self._rate_limiters = {level: TaskLogRateLimiter() for level in (logging.INFO, logging.WARNING)}
         with contextlib.suppress(OSError, AttributeError):  # The process may have no standard error.
-            self._file = _unwaiting(sys.stderr.fileno())
-            if stat.S_ISREG(os.fstat(self._file).st_mode):
-                self._lines = queue.Queue(limits.LINES_WAITING)
-                threading.Thread(target=self._write_file, args=(self._lines,), name="log", daemon=True).start()
+            self._fd = _reopen_nonblocking(sys.stderr.fileno())
+            if stat.S_ISREG(os.fstat(self._fd).st_mode):
+                self._file_queue = queue.Queue(limits.MAX_QUEUED_LOG_LINES)
+                threading.Thread(
+                    target=self._run_file_writer, args=(self._file_queue,), name="log", daemon=True
+                ).start()
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write a record unless it is rate-limited or writing would block."""
         try:
-            limiter = self._brief.get(record.levelno)
-            if limiter is not None and _TASK.get() and not limiter.takes(record, time.monotonic()):
+            limiter = self._rate_limiters.get(record.levelno)
+            if limiter is not None and _TASK.get() and not limiter.allow(record, time.monotonic()):
                 return
             for summary in filter(
-                None, (rate_limiter.summary(time.monotonic()) for rate_limiter in self._brief.values())
+                None, (rate_limiter.take_summary(time.monotonic()) for rate_limiter in self._rate_limiters.values())
             ):
-                self._write(summary)
-            if self._lost and self._write(_lines_lost(self._lost)):
-                self._lost = 0
-            if self._lost or not self._write(record):
-                self._lost += 1
+                self._try_write(summary)
+            if self._dropped_lines and self._try_write(_dropped_lines_record(self._dropped_lines)):
+                self._dropped_lines = 0
+            if self._dropped_lines or not self._try_write(record):
+                self._dropped_lines += 1
         except Exception:  # noqa: BLE001 - logging handlers must not raise
             self.handleError(record)
 
-    def _write(self, record: logging.LogRecord) -> bool:
+    def _try_write(self, record: logging.LogRecord) -> bool:
         data = f"{self.format(record)}\n".encode("utf-8", "backslashreplace")
-        if self._lines is not None:
+        if self._file_queue is not None:
             with contextlib.suppress(queue.Full):
-                self._lines.put_nowait(data)
+                self._file_queue.put_nowait(data)
                 return True
             return False
         # A pipe that is writable accepts PIPE_BUF bytes without blocking.
         for offset in range(0, len(data), select.PIPE_BUF):
             chunk = data[offset : offset + select.PIPE_BUF]
             try:
-                if not select.select([], [self._file], [], 0)[1] or os.write(self._file, chunk) < len(chunk):
+                if not select.select([], [self._fd], [], 0)[1] or os.write(self._fd, chunk) < len(chunk):
                     return False
             except BlockingIOError:
                 return False
         return True
 
-    def _write_file(self, lines: queue.Queue[bytes]) -> None:
+    def _run_file_writer(self, lines: queue.Queue[bytes]) -> None:
         while True:
             data = lines.get()
             with contextlib.suppress(OSError):  # The disk may be full.
-                os.write(self._file, data)
+                os.write(self._fd, data)
             lines.task_done()
 
     def flush(self) -> None:
         """Wait briefly for the queued lines to be written, before the process exits."""
-        if self._lines is not None:
-            with self._lines.all_tasks_done:
-                self._lines.all_tasks_done.wait_for(lambda: not self._lines or not self._lines.unfinished_tasks, _FLUSH)
+        if self._file_queue is not None:
+            with self._file_queue.all_tasks_done:
+                self._file_queue.all_tasks_done.wait_for(
+                    lambda: not self._file_queue or not self._file_queue.unfinished_tasks, _FLUSH_TIMEOUT_SECONDS
+                )
 
 
-class Brief:
+class TaskLogRateLimiter:
     """A token bucket that limits the log lines about tasks at one level.
 
     The burst is enough for a few hundred runs. Under sustained load, a few lines per minute pass, and a summary counts
@@ -167,39 +173,39 @@ class Brief:
     """
 
     def __init__(self) -> None:
-        self._left = float(_TASK_LINE_BURST)
-        self._at = float("-inf")
-        self._told = 0.0
-        self._more: Counter[str] = Counter()
+        self._tokens = float(_TASK_LINE_BURST)
+        self._refilled_at = float("-inf")
+        self._suppressing_since = 0.0
+        self._suppressed: Counter[str] = Counter()
 
-    def takes(self, record: logging.LogRecord, now: float) -> bool:
+    def allow(self, record: logging.LogRecord, now: float) -> bool:
         """Return whether to write a record, and count it otherwise. At the debug level, every record is written."""
         if logging.getLogger().level < logging.INFO:
             return True
-        self._left = min(self._left + (now - self._at) * _TASK_LINES_PER_SECOND, _TASK_LINE_BURST)
-        self._at = now
-        if self._left < 1:
-            if not self._more:
-                self._told = now
-            first_word = record.getMessage().partition(" ")[0][:_WORD]
-            self._more[first_word] += 1
+        self._tokens = min(self._tokens + (now - self._refilled_at) * _TASK_LINES_PER_SECOND, _TASK_LINE_BURST)
+        self._refilled_at = now
+        if self._tokens < 1:
+            if not self._suppressed:
+                self._suppressing_since = now
+            first_word = record.getMessage().partition(" ")[0][:_MAX_FIRST_WORD_LENGTH]
+            self._suppressed[first_word] += 1
             return False
-        self._left -= 1
+        self._tokens -= 1
         return True
 
-    def summary(self, now: float) -> logging.LogRecord | None:
+    def take_summary(self, now: float) -> logging.LogRecord | None:
         """Return a record that summarizes the suppressed lines, at most once a minute."""
-        if not self._more or now - self._told < _MINUTE:
+        if not self._suppressed or now - self._suppressing_since < _SUMMARY_INTERVAL_SECONDS:
             return None
-        count = self._more.total()
-        seconds = now - self._told
-        groups = ", ".join(f"{number} {word}" for word, number in self._more.most_common(_KINDS))
-        self._more.clear()
+        count = self._suppressed.total()
+        seconds = now - self._suppressing_since
+        groups = ", ".join(f"{number} {word}" for word, number in self._suppressed.most_common(_MAX_SUMMARY_GROUPS))
+        self._suppressed.clear()
         text = f"{count} more lines about tasks in {seconds:.0f} s ({groups}); --log-level debug writes each"
         return logging.makeLogRecord({"name": __name__, "levelname": "INFO", "msg": text})
 
 
-def _unwaiting(fd: int) -> int:
+def _reopen_nonblocking(fd: int) -> int:
     """Reopen a terminal or a pipe in non-blocking mode, and return the new file descriptor.
 
     A blocking write would stall if a terminal accepted only part of a line. Reopening leaves the mode unchanged for
@@ -212,7 +218,7 @@ def _unwaiting(fd: int) -> int:
     return fd
 
 
-def _lines_lost(count: int) -> logging.LogRecord:
+def _dropped_lines_record(count: int) -> logging.LogRecord:
     attributes = {
         "name": __name__,
         "levelname": "WARNING",
@@ -221,7 +227,7 @@ def _lines_lost(count: int) -> logging.LogRecord:
     return logging.makeLogRecord(attributes)
 
 
-class Console(logging.Formatter):
+class ConsoleFormatter(logging.Formatter):
     """A formatter for human readers. It escapes control characters and appends the run unless the message names it."""
 
     def __init__(self) -> None:
@@ -229,12 +235,12 @@ class Console(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         """Format a record as a single line, without its traceback."""
-        text = super().formatMessage(record).translate(_CONTROLS)
+        text = super().formatMessage(record).translate(_CONTROL_CHARACTER_ESCAPES)
         run = _RUN.get() or _TASK.get()
         return f"{text} [{run}]" if run and run not in text else text
 
 
-class JsonLines(logging.Formatter):
+class JsonLinesFormatter(logging.Formatter):
     """A formatter that writes one JSON object per line.
 
     The keys are `time` (UTC), `level`, `logger`, `node`, `component` and `message`. `task`, `run` and `exception` (with
@@ -263,19 +269,19 @@ class JsonLines(logging.Formatter):
         return json.dumps(entry, ensure_ascii=False)
 
 
-class Kept(logging.Handler):
+class RingBufferHandler(logging.Handler):
     """A handler that buffers the latest lines until they are collected."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._lines: deque[tuple[int, str]] = deque(maxlen=limits.LINES_KEPT)
-        self._words = logging.Formatter()
+        self._lines: deque[tuple[int, str]] = deque(maxlen=limits.MAX_BUFFERED_LOG_LINES)
+        self._line_formatter = logging.Formatter()
 
     def emit(self, record: logging.LogRecord) -> None:
         """Buffer a record, dropping the oldest if the buffer is full."""
-        self._lines.append((record.levelno, self._words.format(record)[: limits.LINE_KEPT]))
+        self._lines.append((record.levelno, self._line_formatter.format(record)[: limits.MAX_LOG_LINE_LENGTH]))
 
-    def take(self) -> list[tuple[int, str]]:
+    def drain(self) -> list[tuple[int, str]]:
         """Remove and return the buffered lines as (level, text) pairs, oldest first."""
         lines = list(self._lines)
         self._lines.clear()

@@ -15,25 +15,25 @@ from raftchaos.errors import Refused
 if TYPE_CHECKING:
     import re2
 
-_MEMORY: Final = 1 << 20
+_MAX_PATTERN_BYTES: Final = 1 << 20
 """The memory limit of a compiled pattern. Patterns such as `\\pL{900}` exceed it and are rejected."""
-_STEPS: Final = 16 << 20
+_MAX_SEARCH_STEPS: Final = 16 << 20
 """The limit on pattern size times text bytes, which takes at most 0.1 s. A typical pattern has a size of 20."""
 
-_AROUND: Final = "look-arounds are not supported; match the surrounding text too, or use a second probe"
-_AGAIN: Final = "back-references are not supported; write the text out again"
-_GREEDY: Final = "no pattern backtracks here; leave out the second + or the ?>"
-_FLAGS: Final = "only the flags i, m, s and U are supported, as (?i)"
-_NO_MORE: Final = {
-    "(?=": _AROUND,
-    "(?!": _AROUND,
-    "(?<=": _AROUND,
-    "(?<!": _AROUND,
-    "(?P": _AGAIN,
-    "++": _GREEDY,
-    "*+": _GREEDY,
-    "?+": _GREEDY,
-    "(?>": _GREEDY,
+_LOOKAROUND_ADVICE: Final = "look-arounds are not supported; match the surrounding text too, or use a second probe"
+_BACKREFERENCE_ADVICE: Final = "back-references are not supported; write the text out again"
+_POSSESSIVE_ADVICE: Final = "no pattern backtracks here; leave out the second + or the ?>"
+_FLAGS_ADVICE: Final = "only the flags i, m, s and U are supported, as (?i)"
+_ADVICE_BY_SYNTAX: Final = {
+    "(?=": _LOOKAROUND_ADVICE,
+    "(?!": _LOOKAROUND_ADVICE,
+    "(?<=": _LOOKAROUND_ADVICE,
+    "(?<!": _LOOKAROUND_ADVICE,
+    "(?P": _BACKREFERENCE_ADVICE,
+    "++": _POSSESSIVE_ADVICE,
+    "*+": _POSSESSIVE_ADVICE,
+    "?+": _POSSESSIVE_ADVICE,
+    "(?>": _POSSESSIVE_ADVICE,
     "(?(": "conditionals are not supported; write a pattern for each case, as a|b",
     "(?#": "comments are not supported; leave it out",
     "\\Z": "the end of the text is $ or \\z",
@@ -42,24 +42,24 @@ _NO_MORE: Final = {
 }
 """The syntax that Python supports and RE2 does not, with advice on what to write instead."""
 
-_NOTHING: Final = r"[^\x00-\x{10FFFF}]"
+_NEVER_MATCHES: Final = r"[^\x00-\x{10FFFF}]"
 
 
-class TooLong(Refused):
+class TextTooLongError(Refused):
     """Only the start of the text could be searched, so it is unknown whether the text matches."""
 
 
 class Glob:
     """A pattern in which each `*` matches zero or more characters. Matching takes linear time."""
 
-    __slots__ = ("_pieces",)
+    __slots__ = ("_literals",)
 
     def __init__(self, pattern: str) -> None:
-        self._pieces = pattern.split("*")
+        self._literals = pattern.split("*")
 
     def matches(self, text: str) -> bool:
         """Return whether the whole text matches."""
-        first, *middle = self._pieces
+        first, *middle = self._literals
         if not middle:
             return text == first
         last = middle.pop()
@@ -75,20 +75,22 @@ class Glob:
         return True
 
 
-def problem_of(pattern: str) -> str | None:
+def validate_regex(pattern: str) -> str | None:
     """Return why a regular expression is invalid and what to write instead, or None if it is valid."""
     import re2
 
     try:
-        _compiled(pattern)
+        _compile(pattern)
     except re2.error as error:
         message = error.args[0].decode(errors="replace") if isinstance(error.args[0], bytes) else str(error)
         bad_syntax = message.rpartition(": ")[2]
-        advice = next((suggestion for prefix, suggestion in _NO_MORE.items() if bad_syntax.startswith(prefix)), "")
+        advice = next(
+            (suggestion for prefix, suggestion in _ADVICE_BY_SYNTAX.items() if bad_syntax.startswith(prefix)), ""
+        )
         if not advice and re.fullmatch(r"\\[1-9]", bad_syntax):
-            advice = _AGAIN
+            advice = _BACKREFERENCE_ADVICE
         if not advice and bad_syntax.startswith("(?"):
-            advice = _FLAGS
+            advice = _FLAGS_ADVICE
         return f"{bad_syntax}: {advice}" if advice else message
     except UnicodeEncodeError:
         return "half a character"
@@ -103,57 +105,57 @@ def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
     Raises:
         TextTooLongError: The text is too long for a pattern of this size, and its start does not settle the result.
     """
-    regex = _compiled(pattern)
+    regex = _compile(pattern)
     data = text.encode(errors="replace")
     find_match = regex.fullmatch if full_match else regex.search
-    max_bytes = _STEPS // regex.programsize
+    max_bytes = _MAX_SEARCH_STEPS // regex.programsize
     if len(data) > max_bytes:
         match = find_match(data[:max_bytes])
         # A match that ends at the cut may exist only because the rest of the text is missing.
         if match is None or match.end() == max_bytes:
             message = f"found a text of {len(data)} bytes, of which only {max_bytes} were searched"
-            raise TooLong(message, hint="use a simpler pattern")
+            raise TextTooLongError(message, hint="use a simpler pattern")
         return True
     if find_match(data) is not None:
         return True
     return not full_match and data.endswith(b"\n") and find_match(data[:-1]) is not None
 
 
-def is_like(pattern: str, text: str) -> bool:
+def matches_shell_pattern(pattern: str, text: str) -> bool:
     """Return whether the whole text matches a shell pattern with `*`, `?` and `[...]`. Raises TextTooLongError."""
-    return search(_of_shell(pattern), text, full_match=True)
+    return search(_translate_shell_pattern(pattern), text, full_match=True)
 
 
 @lru_cache(maxsize=256)
-def _compiled(pattern: str) -> re2._Regexp[bytes]:
+def _compile(pattern: str) -> re2._Regexp[bytes]:
     import re2  # Imported lazily, because few documents contain a pattern.
 
     options = re2.Options()
-    options.max_mem = _MEMORY
+    options.max_mem = _MAX_PATTERN_BYTES
     options.log_errors = False
     return re2.compile(pattern.encode(), options)
 
 
 @lru_cache(maxsize=256)
-def _of_shell(pattern: str) -> str:
+def _translate_shell_pattern(pattern: str) -> str:
     """Translate a shell pattern into a regular expression. A `[` without a closing `]` is a literal."""
-    return "(?s)" + "".join(map(_part_of_shell, re.findall(r"\[!?+.[^\]]*\]|.", pattern, re.DOTALL)))
+    return "(?s)" + "".join(map(_translate_shell_token, re.findall(r"\[!?+.[^\]]*\]|.", pattern, re.DOTALL)))
 
 
-def _part_of_shell(token: str) -> str:
+def _translate_shell_token(token: str) -> str:
     """Translate a single character or a bracket expression."""
     if len(token) == 1:
-        return {"*": ".*", "?": "."}.get(token) or _exactly(token)
+        return {"*": ".*", "?": "."}.get(token) or _escape(token)
     members = ""
     for low, high, character in re.findall(r"(.)-(.)|(.)", token[1:-1].removeprefix("!"), re.DOTALL):
         if character:
-            members += _exactly(character)
+            members += _escape(character)
         elif low <= high:
-            members += f"{_exactly(low)}-{_exactly(high)}"
+            members += f"{_escape(low)}-{_escape(high)}"
     if token.startswith("[!"):
         return f"[^{members}]" if members else "."
-    return f"[{members}]" if members else _NOTHING
+    return f"[{members}]" if members else _NEVER_MATCHES
 
 
-def _exactly(character: str) -> str:
+def _escape(character: str) -> str:
     return f"\\x{{{ord(character):x}}}"

@@ -22,13 +22,13 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
     All processes of a test run share one peer, which starts when a test first needs it.
     """
     from raftchaos.testing.chaos import Chaos
-    from raftchaos.testing.shared_peer import joined
+    from raftchaos.testing.shared_peer import join_shared_peer
 
     folder = tmp_path_factory.getbasetemp()
     if hasattr(pytestconfig, "workerinput"):
         # The workers of pytest-xdist share the parent of their temporary directories.
         folder = folder.parent
-    with joined(folder / "raftchaos") as member:
+    with join_shared_peer(folder / "raftchaos") as member:
         yield Chaos(member)
 
 

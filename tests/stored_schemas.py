@@ -21,8 +21,8 @@ import msgpack
 import msgspec
 from msgspec import inspect
 
-from raftchaos.agent.data_directory import Identity
-from raftchaos.agent.kept_proxy import KeptProxy
+from raftchaos.agent.data_directory import StoredIdentity
+from raftchaos.agent.kept_proxy import ProxyConfig
 from raftchaos.analytics.recording.analytics import ChaosAnalytics, KnownFault
 from raftchaos.consensus.entries import Call, MemberChange
 from raftchaos.consensus.storage.hard_state import HardState
@@ -31,9 +31,9 @@ from raftchaos.consensus.storage.wal import Batch, LogHeader
 from raftchaos.core import commands, snapshot
 from raftchaos.core.backup import Backup
 from raftchaos.core.callers import Caller
-from raftchaos.core.exploring.memory import Memory
+from raftchaos.core.exploring.memory import SearchCheckpoint
 from raftchaos.core.history import FinishedTask
-from raftchaos.core.proxied import Announced
+from raftchaos.core.proxied import AnnouncedServers
 from raftchaos.core.state import HaltRecord
 from raftchaos.core.task_records import TaskRecord
 from raftchaos.faults import undo_plan, undo_records
@@ -193,14 +193,14 @@ def _catalogue() -> dict[str, str]:
     for name, fault in FAULTS.items():
         parts |= _describe_parameters(f"fault:{name}", fault.parameters)
     for name in probes.PROBES:
-        probe = probes.declared(name)
+        probe = probes.probe_type(name)
         parts |= _describe_parameters(f"probe:{name}", probe.parameters)
         parts |= _describe_parameters(f"probe:{name}.expect", probe.expect)
     return parts
 
 
 def _commands() -> dict[str, str]:
-    parts = describe("envelope", commands._Wire) | describe("caller", Caller)
+    parts = describe("envelope", commands._CommandEnvelope) | describe("caller", Caller)
     for kind, command in commands.KINDS.items():
         parts |= describe(kind, command)
     return parts | _catalogue()
@@ -209,10 +209,10 @@ def _commands() -> dict[str, str]:
 def _undo_journal() -> dict[str, str]:
     record = undo_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"touched": 1},))
     parts: dict[str, str] = {}
-    for _, body in sealed.records(undo_records.entries_of(record), 0):
+    for _, body in sealed.iter_records(undo_records.encode_record(record), 0):
         entry = msgpack.unpackb(body)
         parts |= _describe_sample(entry["t"], entry)
-    for step in ("proxy.revert", undo_plan.PLUGIN_STEP, *undo_plan._STEPS, *undo_plan._TOGETHER):
+    for step in ("proxy.revert", undo_plan.PLUGIN_STEP_PREFIX, *undo_plan._STEP_HANDLERS, *undo_plan._BATCH_HANDLERS):
         parts[f"step:{step}"] = "exists"
     return parts
 
@@ -228,7 +228,9 @@ def current_schemas() -> dict[str, Schema]:
     # A format that contains another one lists its version, and so has to rise with it.
     contains_commands = {"version of commands": str(commands.VERSION)}
     contains_snapshot = {"version of snapshots": str(snapshot.VERSION)}
-    directory = describe("identity", Identity) | describe("audit", AuditLine) | contains_commands | contains_snapshot
+    directory = (
+        describe("identity", StoredIdentity) | describe("audit", AuditLine) | contains_commands | contains_snapshot
+    )
     entry_payloads = describe("call", Call) | describe("change", MemberChange)
     files = {
         formats.DATA_DIRECTORY: directory,
@@ -236,15 +238,19 @@ def current_schemas() -> dict[str, Schema]:
         formats.RAFT_SNAPSHOT: describe("snapshot", Snapshot) | entry_payloads,
         formats.RAFT_VOTE: describe("slot", HardState),
         formats.HALTS: describe("halts", list[HaltRecord]),
-        formats.PROXIES: describe("proxies", list[KeptProxy]),
-        formats.CLUSTER_SERVERS: describe("servers", Announced),
+        formats.PROXIES: describe("proxies", list[ProxyConfig]),
+        formats.CLUSTER_SERVERS: describe("servers", AnnouncedServers),
         formats.TASK_REPORT: describe("report", TaskRecord) | contains_snapshot,  # for the names of faults
         formats.RECORDING: _recording(),
         formats.UNDO_JOURNAL: _undo_journal(),
         formats.BACKUP: describe("backup", Backup) | contains_snapshot,
     }
     # Finished tasks and the memory of a search are encoded separately, and are bytes within a snapshot.
-    state = describe("state", snapshot._Written) | describe("finished", FinishedTask) | describe("search", Memory)
+    state = (
+        describe("state", snapshot._StoredSnapshot)
+        | describe("finished", FinishedTask)
+        | describe("search", SearchCheckpoint)
+    )
     return {
         **{file_format.name: Schema(file_format.version, parts) for file_format, parts in files.items()},
         "commands": Schema(commands.VERSION, _commands()),

@@ -23,9 +23,9 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.report import machine, show, table
-from raftchaos.analytics.anomalies.detector import ALARM, Detector
-from raftchaos.analytics.anomalies.surprise import MEMORY
-from raftchaos.cli.analytics import readings
+from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
+from raftchaos.analytics.anomalies.surprise import DEFAULT_HISTORY_SIZE
+from raftchaos.cli.analytics import parse_readings
 
 _ANSWER = re.compile(r"standard score ([-\d.]+) at threshold ([-\d.e]+)")
 
@@ -48,7 +48,7 @@ def main(arguments: list[str]) -> None:
         micros = detect_all(chosen.nab / "data", scores)
         categories = sorted(path.name for path in scores.iterdir())
         best, line = score(scores)
-        fixed = _with_lines(scores, Path(made) / "fixed", dict.fromkeys(categories, ALARM), score)
+        fixed = _with_lines(scores, Path(made) / "fixed", dict.fromkeys(categories, ALARM_SCORE), score)
         lines = {
             name: score(scores, ",".join(one + "/" for one in categories if one != name))[1] for name in categories
         }
@@ -67,7 +67,7 @@ def main(arguments: list[str]) -> None:
     }
     rows = [
         ("score, one line for all, chosen on all", f"{best:.1f} (line {line:.4f})"),
-        (f"score, line {ALARM}", f"{fixed:.1f}"),
+        (f"score, line {ALARM_SCORE}", f"{fixed:.1f}"),
         ("score, line of each category chosen on the others", f"{folds:.1f}"),
         ("µs a reading; with full memory", f"{micros:.0f}; {by_full:.0f}"),
         ("MB a metric with full memory", f"{size / 1e6:.1f}"),
@@ -80,7 +80,7 @@ def detect_all(data: Path, target: Path) -> float:
     spent, count = 0.0, 0
     for file in sorted(data.rglob("*.csv")):
         with file.open("rb") as source:
-            rows = list(readings(source, file.name))
+            rows = list(parse_readings(source, file.name))
         detector = Detector()
         begun = time.process_time()
         scores = [detector.update(row.time, row.value) for row in rows]
@@ -110,14 +110,14 @@ def _with_lines(
 
 def full_memory() -> tuple[float, int]:
     """Microseconds a reading, and bytes, of a detector that remembers all it can."""
-    values = np.random.default_rng(1).normal(size=2 * MEMORY + 4000).tolist()
+    values = np.random.default_rng(1).normal(size=2 * DEFAULT_HISTORY_SIZE + 4000).tolist()
     tracemalloc.start()
     detector = Detector()
-    for row, value in enumerate(values[: 2 * MEMORY]):
+    for row, value in enumerate(values[: 2 * DEFAULT_HISTORY_SIZE]):
         detector.update(60.0 * row, value)
     size = tracemalloc.get_traced_memory()[0]
     tracemalloc.stop()
     begun = time.process_time()
-    for row, value in enumerate(values[2 * MEMORY :]):
-        detector.update(60.0 * (2 * MEMORY + row), value)
+    for row, value in enumerate(values[2 * DEFAULT_HISTORY_SIZE :]):
+        detector.update(60.0 * (2 * DEFAULT_HISTORY_SIZE + row), value)
     return (time.process_time() - begun) / 4000 * 1e6, size

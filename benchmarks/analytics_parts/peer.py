@@ -26,7 +26,7 @@ from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.http_client import http_session
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until, words_of
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, wait_until
 
 MINUTES = 2 * 1_440
 MODULE = "raftchaos.analytics.analyst"
@@ -48,9 +48,9 @@ def main(arguments: list[str]) -> None:
             storage.save(recorded(number), data)
         try:
             cluster.start(PEERS)
-            for peer in cluster.running():  # the first question starts the analyst, which reads the recording
+            for peer in cluster.is_valid():  # the first question starts the analyst, which reads the recording
                 wait_until(lambda peer=peer: peer.get("/api/v1/analytics/metrics", 25)["metrics"], 60, "it is read")
-            result = asyncio.run(measured(cluster.running(), chosen.seconds))
+            result = asyncio.run(measured(cluster.is_valid(), chosen.seconds))
         finally:
             cluster.end()
     result["machine"] = machine()
@@ -76,7 +76,7 @@ def recorded(seed: int) -> ChaosAnalytics:
 async def measured(peers: list[PeerProcess], seconds: float) -> dict[str, Any]:
     """The peers at rest and while their analysts fit."""
     apis = [peer.api for peer in peers]
-    analysts = [child for peer in peers for child in peer.children() if MODULE in words_of(child)]
+    analysts = [child for peer in peers for child in peer.children() if MODULE in command_line_of(child)]
     async with http_session(timeout=aiohttp.ClientTimeout(total=60)) as session:
         result = {"atRest": await _phase(session, apis, seconds)}
         fits: Counter[int] = Counter()

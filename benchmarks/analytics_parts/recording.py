@@ -21,7 +21,7 @@ from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.buckets import RESOLUTIONS, Resolution
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.core.measures.histogram import LogHistogram
 
 NOW = 1_700_000_000
@@ -95,13 +95,15 @@ def memory(sigma: float) -> dict[str, float]:
     drawn = {resolution: drawn_histograms(resolution.step, sigma) for resolution in RESOLUTIONS}
     before = resident()
     for cell in full_year(drawn):
-        analytics.record_cell(cell)
+        analytics.record_bucket(cell)
     grown = resident() - before
     kept = sum(len(blob) for ring in analytics._rings for blob in ring.latencies.packed.values())
-    forgotten = {f"histograms_forgotten_{ring.step}s": float(ring.latencies.forgotten) for ring in analytics._rings}
+    forgotten = {
+        f"histograms_forgotten_{ring.step}s": float(ring.latencies.evicted_buckets) for ring in analytics._rings
+    }
     with TemporaryDirectory() as folder:
         cpu, _ = timed(lambda: storage.save(analytics, Path(folder)))
-        size = (Path(folder) / storage.FILE).stat().st_size
+        size = (Path(folder) / storage.FILE_NAME).stat().st_size
     return {
         "resident_mib": round(grown / 2**20, 1),
         "histograms_mib": round(kept / 2**20, 1),
@@ -111,7 +113,7 @@ def memory(sigma: float) -> dict[str, float]:
     }
 
 
-def full_year(drawn: dict[Resolution, list[LogHistogram]]) -> Iterator[Cell]:
+def full_year(drawn: dict[Resolution, list[LogHistogram]]) -> Iterator[TrafficBucket]:
     """Cells that fill every ring: of a day, an hour, five minutes, a minute and a second each, oldest first."""
     for resolution in reversed(RESOLUTIONS):
         for place in range(resolution.size):
@@ -126,7 +128,7 @@ def full_year(drawn: dict[Resolution, list[LogHistogram]]) -> Iterator[Cell]:
             }
             names = ["", *ENDPOINTS[:20]]
             latencies = {name: drawn[resolution][(place + n) % 40] for n, name in enumerate(names)}
-            yield Cell(at, resolution.step, counts, latencies)
+            yield TrafficBucket(at, resolution.step, counts, latencies)
 
 
 def drawn_histograms(step: int, sigma: float) -> list[LogHistogram]:

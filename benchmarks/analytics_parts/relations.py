@@ -11,7 +11,7 @@ import json
 import numpy as np
 
 from raftchaos.analytics.relations.impact import impact_by_time
-from raftchaos.analytics.relations.measured import Requests, quantile_change
+from raftchaos.analytics.relations.measured import RequestSample, quantile_change
 from raftchaos.analytics.series import Series
 
 EDGES = np.geomspace(0.1, 100_000.0, 700)
@@ -79,9 +79,9 @@ def _series(values: np.ndarray) -> Series:
     return Series.regular(1_700_000_000.0, 60.0, values)
 
 
-def _requests(generator: np.random.Generator, blocks: int, median: float, together: float) -> Requests:
+def _requests(generator: np.random.Generator, blocks: int, median: float, together: float) -> RequestSample:
     """50 requests a block, log-normal around a median that is the block's own."""
     level = together * np.repeat(generator.normal(size=blocks), 50).reshape(blocks, 50)
     latencies = median * np.exp(level + generator.normal(0, 0.5, size=(blocks, 50)))
     counts = np.stack([np.histogram(row, bins=np.append(EDGES, np.inf))[0] for row in latencies]).astype(np.float64)
-    return Requests(EDGES, counts, np.zeros(blocks), np.full(blocks, 50.0))
+    return RequestSample(EDGES, counts, np.zeros(blocks), np.full(blocks, 50.0))

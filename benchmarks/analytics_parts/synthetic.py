@@ -16,12 +16,12 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from benchmarks.report import machine, show, table
-from raftchaos.analytics.anomalies.cascade import CascadeWatch
-from raftchaos.analytics.anomalies.counts import CountWatch
-from raftchaos.analytics.anomalies.errors import ErrorWatch
-from raftchaos.analytics.anomalies.exhaustion import ExhaustionWatch
-from raftchaos.analytics.anomalies.incidents import HOLD, Incidents
-from raftchaos.analytics.anomalies.latency import LatencyWatch
+from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.counts import CountDetector
+from raftchaos.analytics.anomalies.errors import ErrorRateDetector
+from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector
+from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS, IncidentTracker
+from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.series import Floats
 from raftchaos.model.api.analytics import Anomaly
@@ -54,7 +54,7 @@ class Tally:
 
     def add(self, case: Case) -> None:
         """Run a case. An incident is right if it was opened while what was put in lasted, or in what it left behind."""
-        incidents = Incidents()
+        incidents = IncidentTracker()
         told = [incidents.observe(signal)[-1] for signal in case.signals if signal is not None]
         first = {one.id: one for one in reversed(told)}
         self.cases += 1
@@ -84,7 +84,7 @@ class Tally:
 def _right(one: Anomaly, case: Case) -> bool:
     if case.begin is None or case.end is None:
         return False
-    in_time = case.begin < one.updated_at / 60 <= case.end + HOLD / 60
+    in_time = case.begin < one.updated_at / 60 <= case.end + CLOSE_AFTER_SECONDS / 60
     places = [case.truth.index(name) for name in one.affected if name in case.truth]
     return in_time and (not case.truth or (len(places) == len(one.affected) and places == sorted(places)))
 
@@ -116,7 +116,7 @@ def counts(factor: float, lasting: int, base: float, *alphas: float) -> Callable
         mean[begin:] *= factor
         alpha = generator.choice(alphas)
         values = generator.poisson(mean * generator.gamma(1 / alpha, alpha, length) if alpha else mean)
-        watch = CountWatch("events")
+        watch = CountDetector("events")
         signals = (watch.update(60.0 * place, float(value)) for place, value in enumerate(values))
         return Case(signals) if quiet else Case(signals, begin, length)
 
@@ -130,7 +130,7 @@ def latency(generator: Generator, quiet: int) -> Case:
     values = 100 * rhythm(length, 0.3, generator) * np.exp(noise)
     begin = length - 15 if not quiet else length
     values[begin:] *= generator.uniform(1.5, 4)
-    watch = LatencyWatch("latency_p95")
+    watch = LatencyDetector("latency_p95")
     signals = (watch.update(60.0 * place, value) for place, value in enumerate(values.tolist()))
     return Case(signals) if quiet else Case(signals, begin, length)
 
@@ -153,7 +153,7 @@ def errors(*, bursts: bool) -> Callable[[Generator, int], Case]:
         begin = length - 15 if not quiet else length
         share[begin:] = np.minimum(share[begin:] + generator.uniform(0.05, 0.3), 1)
         failed = generator.binomial(requests, share)
-        watch = ErrorWatch("error_ratio")
+        watch = ErrorRateDetector("error_ratio")
         pairs = zip(failed.tolist(), requests.tolist(), strict=True)
         signals = (watch.update(60.0 * place, one, all_) for place, (one, all_) in enumerate(pairs))
         return Case(signals) if quiet else Case(signals, begin, length)
@@ -174,7 +174,7 @@ def exhaustion(generator: Generator, quiet: int) -> Case:
         values += generator.uniform(2, 20) * (np.arange(before + rise) % period) / period
     if not quiet:
         values[before:] += np.linspace(0, 100 - level - 5, rise)
-    watch = ExhaustionWatch("memory_percent")
+    watch = ExhaustionDetector("memory_percent")
     signals = (watch.update(60.0 * place, min(value, 100.0)) for place, value in enumerate(values.tolist()))
     return Case(signals) if quiet else Case(signals, before, before + rise)
 
@@ -198,7 +198,7 @@ def cascade(generator: Generator, quiet: int) -> Case:
         for place in chosen:
             values[place, at : at + 24] += generator.uniform(10, 40) * shape[: length - at]
             at += int(generator.integers(1, 7))
-    watch = CascadeWatch("error_ratio")
+    watch = CascadeDetector("error_ratio")
     columns = values.T.tolist()
     signals = (watch.update(10.0 * step, dict(zip(names, row, strict=True))) for step, row in enumerate(columns))
     return Case(signals) if quiet else Case(signals, start / 6, length / 6, tuple(names[place] for place in chosen))

@@ -16,7 +16,7 @@ from scipy.signal import lfilter
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.significance import least_squares, mann_kendall
-from raftchaos.analytics.trends.trend import LEAST_INDEPENDENT, find_trend
+from raftchaos.analytics.trends.trend import MIN_EFFECTIVE_SIZE, find_trend
 
 LENGTHS = {
     60: 1.0,
@@ -105,8 +105,8 @@ def _calibration(rng: np.random.Generator, count: int) -> Iterator[dict[str, Any
         slope = float(rng.normal(0.0, 2.0))
         places = np.arange(float(length))
         verdict = least_squares(places, _noise(rng, length, rho) + slope * places / length)
-        if verdict.dependence.independent >= LEAST_INDEPENDENT:
-            said.append(verdict.rising)
+        if verdict.autocorrelation.effective_size >= MIN_EFFECTIVE_SIZE:
+            said.append(verdict.probability_rising)
             rose.append(slope > 0)
     probability, truth = np.array(said), np.array(rose)
     edges = (0.0, 0.025, 0.1, 0.25, 0.5, 0.75, 0.9, 0.975, 1.0)

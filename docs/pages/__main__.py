@@ -11,7 +11,7 @@ from docs.pages.faults import faults_page
 from docs.pages.metrics import metrics_page
 from docs.pages.probes import probes_page
 from docs.pages.statuses import statuses_page
-from raftchaos.operator.crds import as_yaml, crds
+from raftchaos.operator.crds import as_yaml, build_crds
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -25,7 +25,7 @@ def generated() -> dict[str, str]:
         "docs/metrics.md": metrics_page(),
         "docs/probes.md": probes_page(),
         "docs/statuses.md": statuses_page(),
-        "deploy/kubernetes/crds/raftchaos.yaml": as_yaml(crds()),
+        "deploy/kubernetes/crds/raftchaos.yaml": as_yaml(build_crds()),
     }
 
 

@@ -6,19 +6,19 @@ from typing import Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.model.assertions import Assertion
-from raftchaos.model.described import table
+from raftchaos.model.described import render_field_table
 from raftchaos.model.documents import Metadata, OrchestrationSpec, ScenarioSpec
-from raftchaos.model.explore_document import DrawnFault, Explore
+from raftchaos.model.explore_document import Explore, ExploreFault
 from raftchaos.model.hooks import Hook
-from raftchaos.model.ledger import Ledger
+from raftchaos.model.ledger import WriteAuditSpec
 from raftchaos.model.load_document import Load
-from raftchaos.model.part import Part, fields_of
-from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST
+from raftchaos.model.part import SpecModel, document_fields
+from raftchaos.model.proxy_faults.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES
 from raftchaos.model.rollouts import Rollout
 from raftchaos.model.safety import Safety
-from raftchaos.model.schedule_document import Schedule
+from raftchaos.model.schedule_document import ScheduleSpec
 from raftchaos.model.steps import ScenarioFault, Step
-from raftchaos.model.strengths import Ramp, Search
+from raftchaos.model.strengths import Ramp, StrengthSearch
 from raftchaos.model.targets import TargetNodes, TargetPods, TargetService
 
 _HEAD: Final = """# Experiments
@@ -36,7 +36,7 @@ would touch. Unknown fields are errors.
 class _Section(NamedTuple):
     title: str
     text: str
-    part: type[Part] | None
+    part: type[SpecModel] | None
     example: str
 
 
@@ -137,7 +137,7 @@ spec:
         "time once, even if the leader changes. `raftchaos schedule` lists, suspends and deletes schedules; "
         "`raftchaos freeze` sets times in which nothing starts. A daily experiment also runs exactly once on days "
         'on which the clock changes. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.',
-        Schedule,
+        ScheduleSpec,
         """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
@@ -215,7 +215,7 @@ spec:
         "record counts as doubled if it is named at least twice as often as the one that is named least. If one "
         "answer is to have all records, and ends early or shows fewer and fewer, it may be only a page: that is "
         "*inconclusive*, too.",
-        Ledger,
+        WriteAuditSpec,
         """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
@@ -345,7 +345,7 @@ spec:
         "steps: search",
         "Finds the strongest fault that the service survives, in at most ten stages. The verdict says `survives "
         "latencyMs 340, breaks at 390`.",
-        Search,
+        StrengthSearch,
         """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
@@ -394,7 +394,7 @@ spec:
         "| *inconclusive* | anything else; it says what is missing |\n"
         "| *observed* | with `lookOnly` |\n\n"
         "With `identity: none` **all requests** get one set of faults after another, as steps: single faults, then "
-        f"larger sets that contain no weak spot; at most {limits.STEPS}. A set is a weak spot if the steady state "
+        f"larger sets that contain no weak spot; at most {limits.MAX_STEPS}. A set is a weak spot if the steady state "
         "breaks under it. That ends the set, and the next one begins when the service has recovered. `validate` and "
         "`run` say beforehand how many sets there are, and how long they take.",
         Explore,
@@ -419,9 +419,10 @@ spec:
     _Section(
         "explore: faults",
         "One kind of fault. The search chooses the requests that get it, so it has no `proxy`, `match`, `sample`, "
-        f"`probability` or `pulse`. Single requests can get {', '.join(PER_REQUEST)}; proxies in `everybody` also "
-        f"{', '.join(name for name in IN_TURNS if name not in PER_REQUEST)}.",
-        DrawnFault,
+        f"`probability` or `pulse`. Single requests can get {', '.join(PER_REQUEST_TYPES)}; "
+        "proxies in `everybody` also "
+        f"{', '.join(name for name in GLOBAL_FAULT_TYPES if name not in PER_REQUEST_TYPES)}.",
+        ExploreFault,
         "",
     ),
     _Section(
@@ -529,7 +530,7 @@ def experiments_page() -> str:
     lines = [_HEAD.rstrip("\n")]
     for section in _SECTIONS:
         lines += ["", f"## {section.title}", "", section.text]
-        lines += ["", *table(fields_of(section.part))] if section.part else []
+        lines += ["", *render_field_table(document_fields(section.part))] if section.part else []
         if section.example:
             lines += ["", f"```yaml\n{section.example}```"]
     return "\n".join(lines) + "\n"

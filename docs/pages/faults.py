@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from raftchaos.faults.needs import NEEDS
-from raftchaos.model.described import page
+from raftchaos.faults.needs import REQUIREMENTS
+from raftchaos.model.described import render_catalog_page
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.scenarios import BUILT_IN, SUMMARIES
+from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 
 
 def faults_page() -> str:
     """The text of the page."""
-    scenarios = {name: SUMMARIES.get(name, "") for name in BUILT_IN}
-    return page(FAULTS.values(), lambda need: (NEEDS[need].meaning, NEEDS[need].how), scenarios)
+    scenarios = {name: SCENARIO_SUMMARIES.get(name, "") for name in BUILT_IN_SCENARIOS}
+    return render_catalog_page(
+        FAULTS.values(), lambda need: (REQUIREMENTS[need].meaning, REQUIREMENTS[need].remedy), scenarios
+    )

@@ -12,9 +12,9 @@ from typing import Any, Final
 import yaml
 
 from raftchaos import limits
-from raftchaos.telemetry.catalogue import BY_NAME, METRICS, operator, series_most
+from raftchaos.telemetry.catalogue import BY_NAME, METRICS, max_series, operator
 from raftchaos.telemetry.catalogue.faults import FAULT_VALUES
-from raftchaos.telemetry.catalogue.metric import OTHER, Metric, Names, Values
+from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, LabelValues, Metric
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _NAME: Final = re.compile(r"\braftchaos_[a-z0-9_]+")
@@ -25,7 +25,7 @@ RUNNING: Final = 20
 
 def most_series() -> int:
     """The bound of a large cluster: 500 nodes, 1 000 tasks in the state, 20 of them running."""
-    return series_most(limits.NODES, RUNNING, limits.TASKS_FINISHED, limits.VOTERS)
+    return max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
 
 
 def metrics_page() -> str:
@@ -44,10 +44,11 @@ def metrics_page() -> str:
         "count since the peer started. The others describe the peer that exports them. Anything without a listed value",
         f"counts as `{OTHER}`, such as a fault of an installed package.",
         "",
-        f"A peer exports at most {_rounded(most_series())} series in a cluster of {limits.NODES} nodes with {RUNNING}",
-        f"running tasks: up to {_rounded(series_most(0, 0, 0, 0))} that always exist, {_each(nodes=1)} for each node,",
+        f"A peer exports at most {_rounded(most_series())} series in a cluster of {limits.MAX_NODES} nodes with "
+        f"{RUNNING}",
+        f"running tasks: up to {_rounded(max_series(0, 0, 0, 0))} that always exist, {_each(nodes=1)} for each node,",
         f"{_each(voters=1)} for each voter, {_each(running=1)} for each running task and {_each(ended=1)} for each of",
-        f"the last {limits.TASK_SERIES} that ended.",
+        f"the last {limits.MAX_TASK_SERIES} that ended.",
         "",
         *_table(METRICS, used),
         "",
@@ -74,21 +75,21 @@ def _rounded(number: int) -> str:
 
 def _each(**one: int) -> int:
     nothing = dict.fromkeys(("nodes", "running", "ended", "voters"), 0)
-    return series_most(**{**nothing, **one}) - series_most(**nothing)
+    return max_series(**{**nothing, **one}) - max_series(**nothing)
 
 
 def _row(metric: Metric, used: list[str]) -> str:
     labels = "<br>".join(f"`{name}`: {_values(values)}" for name, values in metric.labels.items())
     scope = " *(cluster)*" if metric.cluster_wide else ""
     buckets = f" Buckets: {', '.join(f'{bound:g}' for bound in metric.buckets)}." if metric.buckets else ""
-    meaning = f"{metric.meaning}.{buckets}{scope}"
+    meaning = f"{metric.description}.{buckets}{scope}"
     return f"| `{metric.name}` | {metric.type} | {metric.unit} | {labels} | {meaning} | {'<br>'.join(used)} |"
 
 
-def _values(values: Values) -> str:
+def _values(values: LabelValues) -> str:
     if values is FAULT_VALUES:
         return f"each [fault](faults.md), `{OTHER}`"
-    return values.value if isinstance(values, Names) else ", ".join(f"`{value}`" for value in values)
+    return values.value if isinstance(values, DynamicLabel) else ", ".join(f"`{value}`" for value in values)
 
 
 def uses(root: Path = ROOT) -> Mapping[str, list[str]]:

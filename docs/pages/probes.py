@@ -6,9 +6,9 @@ from typing import Any, Final
 
 import yaml
 
-from raftchaos.model.described import table
-from raftchaos.model.part import Part, fields_of, part_in, words_of
-from raftchaos.model.probes import PROBES, declared
+from raftchaos.model.described import render_field_table
+from raftchaos.model.part import SpecModel, document_fields, document_keys, find_nested_model
+from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.steady_state import Probe
 from raftchaos.model.templates import template
@@ -62,9 +62,9 @@ def probes_page() -> str:
     """The text of the page."""
     spec = template("steady-state").partition("  steadyState:\n")
     shown = f"spec:\n{spec[1]}{spec[2].partition('  steps:')[0]}".replace("docs/probes.md lists the types", "see below")
-    lines = [HEAD.format(example=shown), *table(fields_of(Probe))]
+    lines = [HEAD.format(example=shown), *render_field_table(document_fields(Probe))]
     for name in PROBES:
-        probe = declared(name)
+        probe = probe_type(name)
         example = yaml.safe_dump({"name": "example", "type": name, **probe.example}, default_flow_style=True, **_AS_IS)
         lines += [
             "",
@@ -74,24 +74,24 @@ def probes_page() -> str:
             "",
             f"    - {example}".rstrip(),
         ]
-        if probe.finds:
-            lines += ["", f"Conditions of steps know as `found`: {probe.finds}."]
+        if probe.found_description:
+            lines += ["", f"Conditions of steps know as `found`: {probe.found_description}."]
         for part, kind in (("parameters", probe.parameters), ("expect", probe.expect)):
             lines += _fields(f"`{part}`", kind, shared=part == "parameters" and name != "http")
     return "\n".join(lines) + "\n"
 
 
-def _fields(what: str, part: type[Part], *, shared: bool = False) -> list[str]:
+def _fields(what: str, part: type[SpecModel], *, shared: bool = False) -> list[str]:
     """A table of the fields of a mapping, and of those within. Those of a request are `shared` by several types."""
     lines = ["", f"{what}: {' '.join((part.__doc__ or '').split())}"]
-    fields = fields_of(part)
+    fields = document_fields(part)
     if shared and issubclass(part, WebParameters):
-        known = words_of(WebParameters)
+        known = document_keys(WebParameters)
         lines[-1] += f" {', '.join(f'`{word}`' for word in known)}: as for [http](#http)."
-        fields = tuple(field for field in fields if field.word not in known)
+        fields = tuple(field for field in fields if field.key not in known)
     if fields:
-        lines += ["", *table(fields)]
+        lines += ["", *render_field_table(fields)]
     for field in fields:
-        if (inner := part_in(field.type)) is not None:
-            lines += _fields(f"`{field.word}`", inner)
+        if (inner := find_nested_model(field.type)) is not None:
+            lines += _fields(f"`{field.key}`", inner)
     return lines

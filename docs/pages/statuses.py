@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftchaos.core.applying.transitions import RUN_MOVES, TASK_MOVES, RunMove, TaskMove
+from raftchaos.core.applying.transitions import RUN_TRANSITIONS, TASK_TRANSITIONS, RunTransition, TaskTransition
 
 
 def statuses_page() -> str:
@@ -15,17 +15,17 @@ This page is generated (`make pages`); do not edit it. Each arrow names the comm
 
 ## A task
 
-{_diagram(TASK_MOVES)}
+{_diagram(TASK_TRANSITIONS)}
 
 ## A run
 
 A run of a one-shot step (such as `process_kill`) ends as `done` and is never retried.
 
-{_diagram(RUN_MOVES)}
+{_diagram(RUN_TRANSITIONS)}
 """
 
 
-def _diagram(moves: Iterable[RunMove | TaskMove]) -> str:
+def _diagram(moves: Iterable[RunTransition | TaskTransition]) -> str:
     """One arrow for each pair of statuses, its causes in the order of the table; ends where no arrow leaves."""
     arrows: dict[tuple[str, str], list[str]] = {}
     for move in moves:

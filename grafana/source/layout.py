@@ -12,7 +12,7 @@ from grafana_foundation_sdk.models import dashboard as models
 
 from grafana.source.panels import SOURCE, Panel, Row
 from grafana.source.queries import SCOPE, cluster
-from raftchaos.dashboards.export import RUNBOOKS
+from raftchaos.dashboards.export import DEFAULT_RUNBOOKS_URL
 
 COLUMNS: Final = 24
 
@@ -37,7 +37,9 @@ def dashboard(name: str, purpose: str, rows: Sequence[Row], variables: Sequence[
         if other != name:
             link = builders.DashboardLink(title).type(models.DashboardLinkType.LINK).url(f"/d/{other}")
             made.link(link.keep_time(True).include_vars(True))
-    runbooks = builders.DashboardLink("Runbooks").type(models.DashboardLinkType.LINK).url(f"{RUNBOOKS}/README.md")
+    runbooks = (
+        builders.DashboardLink("Runbooks").type(models.DashboardLinkType.LINK).url(f"{DEFAULT_RUNBOOKS_URL}/README.md")
+    )
     made.link(runbooks.target_blank(True))
     made.annotation(_experiments())
     document = json.loads(JSONEncoder(sort_keys=True).encode(made.build()))

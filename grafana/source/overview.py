@@ -20,7 +20,7 @@ from grafana.source.panels import (
 )
 from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, of, rate
 from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
-from raftchaos.core.measures.health import SICK
+from raftchaos.core.measures.health import MIN_HEALTHY_SCORE
 
 UNFINISHED: Final = "~awaitingApproval|pending|running|paused|reverting|recovering"
 
@@ -37,7 +37,7 @@ _SAFE: Final = " * ".join(
         f"(sum by (job) ({of('raftchaos_orphaned_faults')}) == bool 0)",
         f"(sum by (job) ({of('raftchaos_active_faults')}) == bool 0)",
         # NaN, without requests, is not below it
-        f"(max by (job) ({of('raftchaos_health_score', component='total')} < bool {SICK}) == bool 0)",
+        f"(max by (job) ({of('raftchaos_health_score', component='total')} < bool {MIN_HEALTHY_SCORE}) == bool 0)",
     )
 )
 
@@ -47,7 +47,8 @@ ROWS: Final = (
         (
             number(
                 "Safe to start",
-                f"Is there one leader, a quorum, no halt, failed node or active fault, and no health below {SICK}?",
+                "Is there one leader, a quorum, no halt, failed node or active fault, "
+                f"and no health below {MIN_HEALTHY_SCORE}?",
                 Query(f"min({_SAFE})"),
                 thresholds=GOOD_IF_ONE,
                 texts=YES_IS_GOOD,
@@ -81,7 +82,7 @@ ROWS: Final = (
                 "Worst health",
                 "What is the health of the least healthy peer (traffic and machine), from 0 to 100?",
                 Query(f"min({of('raftchaos_health_score', component='total')} >= 0)"),
-                thresholds=((None, RED), (SICK, YELLOW), (80, GREEN)),
+                thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
             ),
         ),
     ),
@@ -118,7 +119,7 @@ ROWS: Final = (
                 "Health of each peer",
                 "Which peer's traffic or machine has problems?",
                 Query(f"min by (instance) ({of('raftchaos_health_score', component='total')} >= 0)", "{{instance}}"),
-                thresholds=((None, RED), (SICK, YELLOW), (80, GREEN)),
+                thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
                 width=16,
             ),
         ),

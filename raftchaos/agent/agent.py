@@ -15,27 +15,27 @@ from typing import Any, Final
 from raftchaos import limits, logs
 from raftchaos.agent import reconcile as decide
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.pauses import woken
-from raftchaos.agent.records import LocalRun, Phase
-from raftchaos.agent.run_statuses import RunStatuses
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.agent.waiting import Waiting
+from raftchaos.agent.pauses import wait_for_event
+from raftchaos.agent.records import LocalRun, LocalRunPhase
+from raftchaos.agent.run_statuses import RunReporter
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.waiting import StartThrottle
 from raftchaos.clock import Backoff
 from raftchaos.core import reasons
 from raftchaos.core.commands import RunActive, RunFinished, StartRun
-from raftchaos.core.counting import types_of
-from raftchaos.core.interfaces import Lease, Revert, RunExecutor
+from raftchaos.core.counting import fault_keys
+from raftchaos.core.interfaces import Lease, RevertResult, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.resolved import ResolvedStep
-from raftchaos.model.runs import TOUCHED, RunId, RunStatus
+from raftchaos.model.runs import TOUCHED_COUNTER, RunId, RunStatus
 from raftchaos.model.statuses import InterruptReason
 
-_AGENT_TICK: Final = 0.25  # The longest pause between two iterations while there are runs.
-_ASK_INTERVAL: Final = 1.0  # The delay before a refused run is requested again.
-_REPORT_INTERVAL: Final = 0.7  # The delay before a report that is not yet in the state is repeated.
-_REVERT_RETRY: Final = 0.2  # It doubles after each failed attempt.
-_LAST_WORDS: Final = 1.0  # How long a stopping peer waits to report the end of its runs.
+_TICK_SECONDS: Final = 0.25  # The longest pause between two iterations while there are runs.
+_REQUEST_RETRY_SECONDS: Final = 1.0  # The delay before a refused run is requested again.
+_REPORT_RETRY_SECONDS: Final = 0.7  # The delay before a report that is not yet in the state is repeated.
+_INITIAL_REVERT_BACKOFF_SECONDS: Final = 0.2  # It doubles after each failed attempt.
+_FINAL_REPORT_TIMEOUT_SECONDS: Final = 1.0  # How long a stopping peer waits to report the end of its runs.
 
 log = logging.getLogger("raftchaos.agent")
 
@@ -43,22 +43,22 @@ log = logging.getLogger("raftchaos.agent")
 class Agent:
     """The reconciler of one node. Register it as a listener with `LeaseRenewer.add_listener`."""
 
-    def __init__(self, peer: ThisPeer, *, lease: Lease, executor: RunExecutor, halts: LocalHalts) -> None:
+    def __init__(self, peer: PeerContext, *, lease: Lease, executor: RunExecutor, halts: LocalHalts) -> None:
         self._peer = peer
         self._lease = lease
         self._executor = executor
         self._halts = halts
-        self._statuses = RunStatuses(peer)
-        self._waiting = Waiting(peer.clock)
+        self._reporter = RunReporter(peer)
+        self._throttle = StartThrottle(peer.clock)
         self._runs: dict[RunId, LocalRun] = {}
-        self._grants: dict[RunId, int] = {}
-        self._offered: dict[RunId, float] = {}
-        self._not_before: dict[RunId, float] = {}
+        self._grant_epochs: dict[RunId, int] = {}
+        self._offered_at: dict[RunId, float] = {}
+        self._retry_start_at: dict[RunId, float] = {}
         self._replayed = False
         self._stopping = False
-        self._look_again = asyncio.Event()
-        self._quiet = asyncio.Event()  # Set during shutdown, once no fault is active.
-        self._told = asyncio.Event()  # Set during shutdown, once the cluster knows how all runs ended.
+        self._wakeup = asyncio.Event()
+        self._all_reverted = asyncio.Event()  # Set during shutdown, once no fault is active.
+        self._all_reported = asyncio.Event()  # Set during shutdown, once the cluster knows how all runs ended.
         self._group: asyncio.TaskGroup | None = None
         peer.log.on_applied(self.wake)
         peer.log.on_change(self.wake)
@@ -68,11 +68,11 @@ class Agent:
 
     def wake(self) -> None:
         """Schedule another reconciliation. This is cheap, and safe at any time on the event loop's thread."""
-        self._look_again.set()
+        self._wakeup.set()
 
     def on_renewed(self, end: float, epoch: int) -> None:
         """Reconcile after a renewal of the lease, unless there are no runs."""
-        if not self._idle:
+        if not self._is_idle:
             self.wake()
 
     def on_lapsed(self, epoch: int) -> None:
@@ -84,25 +84,25 @@ class Agent:
         return tuple(
             ActiveFault(str(run), fault, target, local.problem)
             for run, local in sorted(self._runs.items())
-            if local.present
-            for fault, target in self._executor.uses(str(run))
+            if local.may_be_active
+            for fault, target in self._executor.injections(str(run))
         )
 
     def uses_target(self, target: str) -> bool:
         """Return whether a run on this node uses, or is about to use, a target such as `proxy:payments`."""
-        if any(local.present and target in local.targets for local in self._runs.values()):
+        if any(local.may_be_active and target in local.targets for local in self._runs.values()):
             return True
         return any(
             run.node == self._peer.name and run.live and target in run.targets for run in self._peer.state.runs.values()
         )
 
     @property
-    def settled(self) -> bool:
+    def previous_runs_reported(self) -> bool:
         """Whether the cluster knows how all runs of this peer's earlier incarnations ended.
 
         The peer must not register before then, because registering would end those runs without their results.
         """
-        if not self._executor.reverted() and not self._executor.unfinished():
+        if not self._executor.reverted_runs() and not self._executor.unfinished_runs():
             return True  # No earlier incarnation started a run.
         return self._replayed and not any(
             run.node == self._peer.name and run.live and run.incarnation < self._peer.incarnation
@@ -118,10 +118,12 @@ class Agent:
     def reverting(self) -> tuple[str, ...]:
         """Return the IDs of the runs whose revert has failed and is being retried."""
         return tuple(
-            str(run) for run, local in sorted(self._runs.items()) if local.problem and local.phase is Phase.REVERTING
+            str(run)
+            for run, local in sorted(self._runs.items())
+            if local.problem and local.phase is LocalRunPhase.REVERTING
         )
 
-    async def stop(self, timeout: float = limits.REVERT + limits.LATENESS) -> bool:
+    async def stop(self, timeout: float = limits.REVERT_BUDGET + limits.REVERT_SLACK) -> bool:
         """Revert all faults, start no new ones, and report to the cluster if there is a quorum.
 
         `run` must keep running meanwhile.
@@ -133,12 +135,12 @@ class Agent:
         self.wake()
         try:
             async with asyncio.timeout(timeout):
-                await self._quiet.wait()
+                await self._all_reverted.wait()
         except TimeoutError:
             return False
         try:
-            async with asyncio.timeout(_LAST_WORDS):
-                await self._told.wait()
+            async with asyncio.timeout(_FINAL_REPORT_TIMEOUT_SECONDS):
+                await self._all_reported.wait()
         except TimeoutError:
             log.info("this peer will report the end of its runs to the cluster at its next start")
         return True
@@ -148,29 +150,29 @@ class Agent:
         async with asyncio.TaskGroup() as group:
             self._group = group
             while True:
-                self._look_again.clear()
-                self._look()
-                await woken(self._look_again, self._pause())
+                self._wakeup.clear()
+                self._reconcile()
+                await wait_for_event(self._wakeup, self._seconds_until_next_tick())
 
     # ---- One iteration
 
-    def _look(self) -> None:
+    def _reconcile(self) -> None:
         self._replayed = self._replayed or self._peer.log.status().ready
-        view = self._view()
+        view = self._build_view()
         decision = decide.reconcile(view)
-        self._grants = decision.grants
-        self._offered = decision.offered
+        self._grant_epochs = decision.grant_epochs
+        self._offered_at = decision.offered_at
         for action in decision.actions:
-            self._act(action)
-        self._statuses.keep_only({*view.state.runs, *self._runs})
-        self._waiting.keep_only(set(view.state.runs))
-        self._not_before = {run: due for run, due in self._not_before.items() if run in self._grants}
-        if self._stopping and not any(local.present for local in self._runs.values()):
-            self._quiet.set()
+            self._perform(action)
+        self._reporter.keep_only({*view.state.runs, *self._runs})
+        self._throttle.keep_only(set(view.state.runs))
+        self._retry_start_at = {run: due for run, due in self._retry_start_at.items() if run in self._grant_epochs}
+        if self._stopping and not any(local.may_be_active for local in self._runs.values()):
+            self._all_reverted.set()
             if not self._runs:
-                self._told.set()
+                self._all_reported.set()
 
-    def _view(self) -> decide.View:
+    def _build_view(self) -> decide.View:
         now = self._peer.clock.boot()
         return decide.View(
             node=self._peer.name,
@@ -179,37 +181,39 @@ class Agent:
             state=self._peer.state,
             now=now,
             lease_epoch=self._lease.epoch,
-            lease_left=self._lease.end - now if self._lease.running(now) else 0.0,
+            lease_seconds_left=self._lease.end - now if self._lease.is_valid(now) else 0.0,
             replayed=self._replayed,
             clean=self._executor.clean,
             ready=self._executor.ready,
             halted=self._halts.halted,
             stopping=self._stopping,
-            local=self._runs,
-            reverted=self._executor.reverted(),
-            happened=self._executor.happened(),
-            troubles=self._executor.troubles(),
-            unfinished=self._executor.unfinished(),
-            grants=self._grants,
-            offered=self._offered,
+            local_runs=self._runs,
+            reverted=self._executor.reverted_runs(),
+            one_shot_injected=self._executor.one_shot_outcomes(),
+            ended_early=self._executor.early_end_reasons(),
+            unfinished=self._executor.unfinished_runs(),
+            grant_epochs=self._grant_epochs,
+            offered_at=self._offered_at,
         )
 
     @property
-    def _idle(self) -> bool:
+    def _is_idle(self) -> bool:
         """Whether there are no runs here or in the cluster, so that only a log entry can bring new work."""
         return self._replayed and not (self._runs or self._peer.state.runs)
 
-    def _pause(self) -> float | None:
+    def _seconds_until_next_tick(self) -> float | None:
         """Return the time until the next deadline, or None if idle. It is capped because timers ignore a suspend."""
-        if self._idle:
+        if self._is_idle:
             return None
         now = self._peer.clock.boot()
-        deadlines = [run.started + run.duration for run in self._runs.values() if run.phase is Phase.ON]
+        deadlines = [
+            run.started_at + run.duration_seconds for run in self._runs.values() if run.phase is LocalRunPhase.ON
+        ]
         deadlines.append(self._lease.end)
         delays = [deadline - now for deadline in deadlines if deadline > now]
-        return min([_AGENT_TICK, *delays])
+        return min([_TICK_SECONDS, *delays])
 
-    def _act(self, action: decide.Action) -> None:
+    def _perform(self, action: decide.Action) -> None:
         match action:
             case decide.Revert(run, status, reason):
                 self._revert(self._runs[run], status, reason)
@@ -218,15 +222,15 @@ class Agent:
             case decide.Forget(run):
                 del self._runs[run]
                 self._spawn(run, self._executor.forget(str(run)))
-            case decide.Ask(run) if self._statuses.due(run, StartRun) and not self._is_needless(run):
-                self._statuses.begin(run, StartRun)
-                self._spawn(run, self._ask(run))
-            case decide.ReportActive(run) if self._statuses.due(run, RunActive):
-                self._statuses.begin(run, RunActive)
+            case decide.RequestRun(run) if self._reporter.is_due(run, StartRun) and not self._is_throttled(run):
+                self._reporter.begin(run, StartRun)
+                self._spawn(run, self._request_run(run))
+            case decide.ReportActive(run) if self._reporter.is_due(run, RunActive):
+                self._reporter.begin(run, RunActive)
                 command = RunActive(str(run), self._peer.name, self._peer.incarnation)
-                self._spawn(run, self._say(run, command))
-            case decide.ReportFinished() if self._statuses.due(action.run, RunFinished):
-                self._statuses.begin(action.run, RunFinished)
+                self._spawn(run, self._report(run, command))
+            case decide.ReportFinished() if self._reporter.is_due(action.run, RunFinished):
+                self._reporter.begin(action.run, RunFinished)
                 self._spawn(action.run, self._report_end(action))
             case _:
                 return  # The action is not due yet. A later iteration will decide on it again.
@@ -235,41 +239,47 @@ class Agent:
 
     def _start(self, run: RunId) -> None:
         now = self._peer.clock.boot()
-        starting_count = sum(1 for local in self._runs.values() if local.phase is Phase.STARTING)
-        if now < self._not_before.get(run, 0.0) or starting_count >= limits.RUN_ACTIONS:
+        starting_count = sum(1 for local in self._runs.values() if local.phase is LocalRunPhase.STARTING)
+        if now < self._retry_start_at.get(run, 0.0) or starting_count >= limits.MAX_RUN_ACTIONS:
             return
         desired = self._peer.state.runs[run]
-        fault_types = types_of(self._peer.state, desired)
-        (step, _) = self._step_of(run)
-        irreversible = step is not None and not step.lasts
+        fault_types = fault_keys(self._peer.state, desired)
+        (step, _) = self._step_and_seed(run)
+        irreversible = step is not None and not step.runs_full_duration
         local = LocalRun(
-            run, desired.targets, fault_types, desired.duration_seconds, self._lease.epoch, once=irreversible
+            run, desired.targets, fault_types, desired.duration_seconds, self._lease.epoch, irreversible=irreversible
         )
         self._runs[run] = local
         self._spawn(run, self._inject(local))
 
     async def _inject(self, local: LocalRun) -> None:
-        step, seed = self._step_of(local.id)
+        step, seed = self._step_and_seed(local.id)
         try:
             if step is None:
                 raise Refused("its task has ended")
-            await self._executor.start(str(local.id), step, local.targets, seed, lambda: self._permit(local))
+            await self._executor.start(
+                str(local.id), step, local.targets, seed, lambda: self._authorize_injection(local)
+            )
         except Refused as error:  # Nothing was injected. The next iteration decides whether to retry.
             log.info("did not inject run=%s: %s", local.id, error)
             del self._runs[local.id]
-            self._not_before[local.id] = self._peer.clock.boot() + _AGENT_TICK
+            self._retry_start_at[local.id] = self._peer.clock.boot() + _TICK_SECONDS
         except RaftchaosError as error:
             log.warning("could not inject run=%s: %s", local.id, error)
-            self._revert(local, *self._why_not_on(local, error, one_shot=step is not None and step.one_shot))
+            self._revert(
+                local, *self._injection_failure_status(local, error, one_shot=step is not None and step.one_shot)
+            )
         else:
-            local.phase = Phase.ON
-            local.started = self._peer.clock.boot()
+            local.phase = LocalRunPhase.ON
+            local.started_at = self._peer.clock.boot()
             log.info("injected run=%s targets=%s", local.id, ",".join(local.targets))
-            for fault, _ in self._executor.uses(str(local.id)):
+            for fault, _ in self._executor.injections(str(local.id)):
                 self._peer.meter.fault_injected(fault)
         self.wake()
 
-    def _why_not_on(self, local: LocalRun, error: RaftchaosError, *, one_shot: bool) -> tuple[RunStatus, str]:
+    def _injection_failure_status(
+        self, local: LocalRun, error: RaftchaosError, *, one_shot: bool
+    ) -> tuple[RunStatus, str]:
         """Return the final status and reason of a run whose injection failed.
 
         The run counts as interrupted if it was no longer wanted, and as failed otherwise. A one-shot run always counts
@@ -286,7 +296,7 @@ class Agent:
             return RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL)
         return RunStatus.FAILED, str(error)
 
-    def _permit(self, local: LocalRun) -> float:
+    def _authorize_injection(self, local: LocalRun) -> float:
         """Return the end of the lease if the injection may begin or be repeated, and raise `Refused` otherwise.
 
         The executor calls this while it holds the undo journal's lock.
@@ -295,77 +305,77 @@ class Agent:
         desired = self._peer.state.runs.get(local.id)
         if self._stopping or self._halts.halted or self._peer.state.halted:
             raise Refused("halted")
-        is_first_injection = local.phase is Phase.STARTING
+        is_first_injection = local.phase is LocalRunPhase.STARTING
         allowed_statuses = (RunStatus.GRANTED,) if is_first_injection else (RunStatus.GRANTED, RunStatus.ACTIVE)
         if desired is None or desired.status not in allowed_statuses or desired.incarnation != self._peer.incarnation:
             raise Refused("the run is no longer granted")
-        if not self._lease.running(now) or self._lease.epoch != local.lease:
+        if not self._lease.is_valid(now) or self._lease.epoch != local.lease_epoch:
             raise Refused("the lease under which it was granted has ended")
-        if self._lease.end - now <= limits.START_MARGIN:
+        if self._lease.end - now <= limits.MIN_LEASE_TO_INJECT:
             raise Refused("the lease is about to end")
         return self._lease.end
 
     def _revert(self, local: LocalRun, status: RunStatus, reason: str) -> None:
-        local.phase = Phase.REVERTING
+        local.phase = LocalRunPhase.REVERTING
         local.status = status
         local.reason = reason
-        self._spawn(local.id, self._keep_reverting(local))
+        self._spawn(local.id, self._revert_until_done(local))
 
-    async def _keep_reverting(self, local: LocalRun) -> None:
+    async def _revert_until_done(self, local: LocalRun) -> None:
         """Retry the revert until it succeeds. After `limits.REVERT_GIVE_UP`, the run is reported as stuck."""
         started_at = self._peer.clock.boot()
-        backoff = Backoff(_REVERT_RETRY, limits.REVERT_RETRY_MAX)
+        backoff = Backoff(_INITIAL_REVERT_BACKOFF_SECONDS, limits.MAX_REVERT_RETRY_DELAY)
         while True:
             revert = await self._try_to_revert(local, started_at)
             local.effects = revert.effects or local.effects
             if revert.ok:
                 break
-            self._still_active(local, revert.error, started_at)
+            self._record_revert_failure(local, revert.error, started_at)
             await asyncio.sleep(backoff.next())
         assert local.status is not None
         self._peer.meter.reverted(self._peer.clock.boot() - started_at)
         if local.stuck:
-            self._end(local, RunStatus.FAILED, local.problem)
+            self._finish(local, RunStatus.FAILED, local.problem)
         else:
             succeeded = local.status in (RunStatus.SUCCEEDED, RunStatus.DONE)
-            reason = self._executor.untouched(str(local.id)) if succeeded else local.reason
-            self._end(local, local.status, reason or "")
+            reason = self._executor.describe_ineffective_faults(str(local.id)) if succeeded else local.reason
+            self._finish(local, local.status, reason or "")
         self.wake()
 
-    async def _try_to_revert(self, local: LocalRun, started_at: float) -> Revert:
+    async def _try_to_revert(self, local: LocalRun, started_at: float) -> RevertResult:
         """Make one attempt to revert. A hanging thread cannot be stopped, so it is reported but not started again."""
         assert self._group is not None
         attempt = self._group.create_task(self._executor.revert(str(local.id)))
-        while not (await asyncio.wait([attempt], timeout=limits.REVERT_LOOK))[0]:
-            self._still_active(local, "reverting it hangs", started_at)
+        while not (await asyncio.wait([attempt], timeout=limits.REVERT_HANG_TIMEOUT))[0]:
+            self._record_revert_failure(local, "reverting it hangs", started_at)
         return attempt.result()
 
-    def _still_active(self, local: LocalRun, problem: str, started_at: float) -> None:
+    def _record_revert_failure(self, local: LocalRun, problem: str, started_at: float) -> None:
         if problem != local.problem:
             log.warning("could not revert run=%s yet: %s", local.id, problem)
         local.problem = problem
-        if not local.stuck and self._peer.clock.boot() - started_at >= limits.REVERT_GIVE_UP:
+        if not local.stuck and self._peer.clock.boot() - started_at >= limits.REVERT_FAILURE_TIMEOUT:
             local.stuck = True
             self.wake()
 
-    def _end(self, local: LocalRun, status: RunStatus, reason: str) -> None:
-        local.phase = Phase.OFF
+    def _finish(self, local: LocalRun, status: RunStatus, reason: str) -> None:
+        local.phase = LocalRunPhase.OFF
         local.status = status
         local.reason = reason
-        touched = [effect.get(TOUCHED, 0) for effect in local.effects]
+        touched = [effect.get(TOUCHED_COUNTER, 0) for effect in local.effects]
         log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", touched)
-        step, _ = self._step_of(local.id)
+        step, _ = self._step_and_seed(local.id)
         for index, fault in enumerate(step.faults if step is not None else ()):
             if index < len(touched):
                 self._peer.meter.fault_effect(fault.type, touched[index])
 
     # ---- Requests and reports to the cluster
 
-    def _is_needless(self, run: RunId) -> bool:
-        return self._waiting.needless(self._peer.state, run, self._peer.name)
+    def _is_throttled(self, run: RunId) -> bool:
+        return self._throttle.should_skip(self._peer.state, run, self._peer.name)
 
-    async def _ask(self, run: RunId) -> None:
-        step, _ = self._step_of(run)
+    async def _request_run(self, run: RunId) -> None:
+        step, _ = self._step_and_seed(run)
         targets: tuple[str, ...] = ()
         if step is not None:
             try:
@@ -373,15 +383,17 @@ class Agent:
             # The cluster performs the same check against the registry, and reports it.
             except RaftchaosError as error:
                 log.info("this node has no target for run=%s: %s", run, error)
-                if isinstance(error, ApiServerFailed) or (isinstance(error, NotFound) and self._comes_later(run, step)):
-                    self._statuses.end(run, StartRun, _ASK_INTERVAL)
+                if isinstance(error, ApiServerFailed) or (
+                    isinstance(error, NotFound) and self._target_may_appear(run, step)
+                ):
+                    self._reporter.end(run, StartRun, _REQUEST_RETRY_SECONDS)
                     return
-        self._waiting.asks(run, targets)
+        self._throttle.record_request(run, targets)
         command = StartRun(str(run), self._peer.name, self._peer.incarnation, self._peer.directory, list(targets))
-        await self._statuses.say(run, command, _ASK_INTERVAL)
+        await self._reporter.propose(run, command, _REQUEST_RETRY_SECONDS)
         self.wake()
 
-    def _comes_later(self, run: RunId, step: ResolvedStep) -> bool:
+    def _target_may_appear(self, run: RunId, step: ResolvedStep) -> bool:
         """Return whether a missing target is worth waiting for.
 
         That is the case if it replaces a target that has ended and may still be starting, or if it is a pod: pods that
@@ -391,8 +403,8 @@ class Agent:
         restarted = any(other.id.step == run.step and other.reason == reasons.REPLACED for other in runs)
         return step.retarget and (restarted or bool(step.pods))
 
-    async def _say(self, run: RunId, command: RunActive | RunFinished) -> bool:
-        answer = await self._statuses.say(run, command, _REPORT_INTERVAL)
+    async def _report(self, run: RunId, command: RunActive | RunFinished) -> bool:
+        answer = await self._reporter.propose(run, command, _REPORT_RETRY_SECONDS)
         self.wake()
         return answer is not None
 
@@ -402,24 +414,24 @@ class Agent:
             self._peer.name,
             self._peer.incarnation,
             str(action.status),
-            action.reason[: limits.REASON],
+            action.reason[: limits.MAX_REASON_LENGTH],
             [dict(effect) for effect in action.effects],
         )
-        answered = await self._say(action.run, command)
+        answered = await self._report(action.run, command)
         local = self._runs.get(action.run)
-        if answered and local is not None and local.phase is Phase.OFF:
-            local.told = True
+        if answered and local is not None and local.phase is LocalRunPhase.OFF:
+            local.end_reported = True
 
     # ---- Helpers
 
-    def _step_of(self, run: RunId) -> tuple[ResolvedStep | None, int]:
+    def _step_and_seed(self, run: RunId) -> tuple[ResolvedStep | None, int]:
         """Return the step of a run and the seed of its task, or `(None, 0)` if the task has left the state."""
         task = self._peer.state.tasks.get(run.task)
         if task is None or run.step >= len(task.orchestration.steps):
             return None, 0
-        return task.orchestration.for_nodes[run.step], task.seed
+        return task.orchestration.steps_for_nodes[run.step], task.seed
 
     def _spawn(self, run: RunId, coroutine: Coroutine[Any, Any, Any]) -> None:
         assert self._group is not None
-        with logs.about(task=run.task, run=str(run)):
+        with logs.log_context(task=run.task, run=str(run)):
             self._group.create_task(coroutine)

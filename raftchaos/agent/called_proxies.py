@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.core.measures.cells import Arrived
+from raftchaos.core.measures.cells import BucketArrivals
 
-_MINUTE: Final = 60
+_WINDOW_SECONDS: Final = 60
 
 
-class CalledProxies:
+class ProxyUsageTracker:
     """Tracks which proxies have had traffic recently.
 
     A proxy is added at once, but removed only after one to two idle minutes, so that the registry rarely changes.
@@ -19,23 +19,23 @@ class CalledProxies:
     def __init__(self, on_change: Callable[[], None]) -> None:
         """Create the tracker. `on_change` is called whenever `names` changes."""
         self._on_change = on_change
-        self._now: frozenset[str] = frozenset()
-        self._before: frozenset[str] = frozenset()
-        self._minute = 0
+        self._current: frozenset[str] = frozenset()
+        self._previous: frozenset[str] = frozenset()
+        self._window = 0
 
     @property
     def names(self) -> list[str]:
         """The sorted names of the proxies that have had traffic recently."""
-        return sorted(self._now | self._before)
+        return sorted(self._current | self._previous)
 
-    def take(self, bucket: bytes) -> None:
+    def on_bucket(self, bucket: bytes) -> None:
         """Record one second of proxy traffic."""
         previous_names = self.names
-        traffic = Arrived.of(bucket)
-        if traffic.at // _MINUTE != self._minute:
-            self._minute = traffic.at // _MINUTE
-            self._before = self._now
-            self._now = frozenset()
-        self._now |= {name for name, counts in traffic.arrivals.items() if any(counts)}
+        traffic = BucketArrivals.decode(bucket)
+        if traffic.at // _WINDOW_SECONDS != self._window:
+            self._window = traffic.at // _WINDOW_SECONDS
+            self._previous = self._current
+            self._current = frozenset()
+        self._current |= {name for name, counts in traffic.arrivals.items() if any(counts)}
         if self.names != previous_names:
             self._on_change()

@@ -16,21 +16,21 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.clock import Clock
-from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable
+from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError
 from raftchaos.files import open_lock
-from raftchaos.identity.private import check_writers
+from raftchaos.identity.private import check_directory_writers
 from raftchaos.records import formats
 from raftchaos.records.files import check_format_versions, read_record, write_record
 from raftchaos.records.record import Count, Record
 
-_STEPS: Final = 2**20
+_MAX_INCARNATION_STEP: Final = 2**20
 """The bound of the random increment that is used when the clock is behind the last incarnation.
 
 The randomness gives different incarnations to two peers that start from copies of one directory.
 """
 
 
-class Identity(Record, frozen=True):
+class StoredIdentity(Record, frozen=True):
     """The identity of a peer, which lasts as long as its data directory."""
 
     name: str
@@ -63,42 +63,42 @@ class DataDirectory:
         self.path = path
         try:
             if path.exists():
-                check_writers(path)
+                check_directory_writers(path)
                 check_format_versions(path)
             # The reaper can still revert faults if the disk is not writable.
-            self._lock = open_lock(path / "lock")
+            self._lock_fd = open_lock(path / "lock")
         except OSError as error:
-            raise MachineUnusable(
+            raise HostEnvironmentError(
                 f"cannot use the data directory {path}: {error.strerror}",
                 hint="choose a folder that this user may write to with --data-dir",
             ) from error
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            os.close(self._lock)
-            raise MachineUnusable(
+            os.close(self._lock_fd)
+            raise HostEnvironmentError(
                 f"the data directory {path} is in use by another peer",
                 hint="stop that peer, or give this one its own folder with --data-dir",
             ) from None
         self.identity = self._read()
-        self.previous = 0
+        self.previous_incarnation = 0
         """The incarnation of the previous start, according to this directory."""
 
-    def _read(self) -> Identity | None:
+    def _read(self) -> StoredIdentity | None:
         file = self.path / "identity.msgpack"
-        identity = read_record(file, formats.DATA_DIRECTORY, Identity)
+        identity = read_record(file, formats.DATA_DIRECTORY, StoredIdentity)
         if identity is None and (self.path / "raft").exists():
             raise DataCorrupt(f"{file} is missing, but {self.path / 'raft'} exists")
         return identity
 
-    def begin(self, name: str, clock: Clock) -> Identity:
+    def begin_incarnation(self, name: str, clock: Clock) -> StoredIdentity:
         """Create and store a new incarnation, before any other peer can learn of it, and return the identity.
 
         Raises:
             Conflict: If the directory belongs to a peer with another name.
         """
         previous = self.identity
-        self.previous = previous.incarnation if previous is not None else 0
+        self.previous_incarnation = previous.incarnation if previous is not None else 0
         if previous is not None and previous.name != name:
             raise Conflict(
                 f"the data directory {self.path} belongs to the peer {previous.name!r}, found --name {name!r}",
@@ -107,15 +107,17 @@ class DataDirectory:
         now_ms = int(clock.wall() * 1000)
         if previous is None:
             self._write(
-                Identity(name, cluster="", member=False, voted=False, directory=uuid.uuid4().hex, incarnation=now_ms)
+                StoredIdentity(
+                    name, cluster="", member=False, voted=False, directory=uuid.uuid4().hex, incarnation=now_ms
+                )
             )
         else:
-            later = previous.incarnation + 1 + secrets.randbelow(_STEPS)
+            later = previous.incarnation + 1 + secrets.randbelow(_MAX_INCARNATION_STEP)
             self._write(replace(previous, incarnation=now_ms if now_ms > previous.incarnation else later))
         assert self.identity is not None
         return self.identity
 
-    def outgrow(self, incarnation: int) -> None:
+    def advance_incarnation(self, incarnation: int) -> None:
         """Ensure that the next start exceeds an incarnation that a copy of this directory has used.
 
         This object must not be used afterward.
@@ -123,40 +125,40 @@ class DataDirectory:
         assert self.identity is not None
         self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
 
-    def adopt_cluster(self, cluster: str, *, founds: bool = False) -> Identity:
+    def adopt_cluster(self, cluster: str, *, founds: bool = False) -> StoredIdentity:
         """Store the ID of the cluster, before the Raft files are created. A founder is a member immediately."""
         assert self.identity is not None
         self._write(replace(self.identity, cluster=cluster, voted=founds))
         return self.identity
 
-    def become_member(self) -> None:
+    def mark_raft_files_created(self) -> None:
         """Record that the Raft files exist, so that a later start without them is not mistaken for a new peer."""
         assert self.identity is not None
         if not self.identity.member:
             self._write(replace(self.identity, member=True))
 
-    def let_in(self) -> None:
+    def mark_admitted(self) -> None:
         """Record that this peer has become a voter or an observer."""
         assert self.identity is not None
         if not self.identity.voted:
             self._write(replace(self.identity, voted=True))
 
-    def _write(self, identity: Identity) -> None:
+    def _write(self, identity: StoredIdentity) -> None:
         write_record(self.path / "identity.msgpack", formats.DATA_DIRECTORY, identity)
         self.identity = identity
 
     def close(self) -> None:
         """Release the lock."""
-        os.close(self._lock)
+        os.close(self._lock_fd)
 
 
-def room_problems(folder: Path) -> list[str]:
+def disk_space_problems(folder: Path) -> list[str]:
     """Return the reasons why a folder's disk cannot accept more files, if any. Raises `OSError`."""
     stats = os.statvfs(folder)
     if stats.f_flag & os.ST_RDONLY:
         return ["the disk of its data directory is read-only"]
-    if stats.f_bavail * stats.f_frsize < limits.DISK_FREE:
-        return [f"less than {limits.DISK_FREE // 2**20} MiB are free on the disk of its data directory"]
-    if stats.f_files and stats.f_favail < limits.INODES_FREE:
-        return [f"fewer than {limits.INODES_FREE} more files fit on the disk of its data directory (inodes)"]
+    if stats.f_bavail * stats.f_frsize < limits.MIN_FREE_DISK_BYTES:
+        return [f"less than {limits.MIN_FREE_DISK_BYTES // 2**20} MiB are free on the disk of its data directory"]
+    if stats.f_files and stats.f_favail < limits.MIN_FREE_INODES:
+        return [f"fewer than {limits.MIN_FREE_INODES} more files fit on the disk of its data directory (inodes)"]
     return []

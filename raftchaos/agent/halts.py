@@ -16,25 +16,25 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.agent.pauses import woken
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.core.callers import CALLER, Caller, known_caller
+from raftchaos.agent.pauses import wait_for_event
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.core.callers import CALLER, Caller, parse_forwarded_caller
 from raftchaos.core.commands import Halt, encode
 from raftchaos.core.state import HaltRecord
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, UsageError
 from raftchaos.model.api.cluster import HaltAnswer
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
-from raftchaos.records.record import Message, Text
+from raftchaos.records.record import PeerMessage, Text
 from raftchaos.subprocesses.shielded import shielded
 
-_HALT_RETRY: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
-_HALT_KEPT_WAIT: Final = 1.0  # How long a halt request waits for the log or the disk.
+_RETRY_INTERVAL_SECONDS: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
+_DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a halt request waits for the log or the disk.
 
 log = logging.getLogger(__name__)
 
 
-class HaltMessage(Message, frozen=True):
+class HaltMessage(PeerMessage, frozen=True):
     """A broadcast that orders its recipient to halt at once."""
 
     id: str
@@ -47,18 +47,18 @@ class HaltMessage(Message, frozen=True):
 class LocalHalts:
     """The halts that this peer obeys. All methods must be called on the event loop's thread."""
 
-    def __init__(self, data_dir: Path, peer: ThisPeer) -> None:
+    def __init__(self, data_dir: Path, peer: PeerContext) -> None:
         """Load the stored halts. Raises `DataCorrupt` or `HostEnvironmentError` if they cannot be read."""
         self._file = data_dir / "halt.msgpack"
         self._peer = peer
         self._halts = self._read()
-        self._requests: dict[str, str] = {}
+        self._request_ids: dict[str, str] = {}
         self._callers: dict[str, Caller | None] = {}  # Known only for halts received since the start.
-        self._written = set(self._halts)
+        self._persisted_ids = set(self._halts)
         self._listeners: list[Callable[[], None]] = []
         self._wake = asyncio.Event()
-        self._kept = asyncio.Event()  # Set when the log or the file may hold more halts.
-        peer.mailbox.register(HaltMessage, self._on_message)
+        self._durability_changed = asyncio.Event()  # Set when the log or the file may hold more halts.
+        peer.bus.register(HaltMessage, self._on_message)
         peer.log.on_applied(self._on_applied)
         peer.log.on_change(self._wake.set)
 
@@ -70,7 +70,7 @@ class LocalHalts:
         return bool(self._halts)
 
     @property
-    def unlogged(self) -> tuple[HaltRecord, ...]:
+    def uncommitted(self) -> tuple[HaltRecord, ...]:
         """The halts that this peer obeys but that are not in the replicated state yet."""
         state = self._peer.state
         return tuple(halt for halt_id, halt in sorted(self._halts.items()) if halt_id not in state.halts)
@@ -86,66 +86,66 @@ class LocalHalts:
             UsageError: If `halt_id` is invalid.
         """
         key = halt_id or uuid.uuid4().hex
-        if not _is_id(key):
-            raise UsageError(f"invalid halt id: expected 1 to {limits.TASK_ID} bytes of printable text")
+        if not _is_valid_id(key):
+            raise UsageError(f"invalid halt id: expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes of printable text")
         reason = reason.encode("utf-8", "replace").decode()  # A lone surrogate could not be stored or sent.
         if key in self._peer.state.lifted:
             return HaltAnswer(key, True, (self._peer.name,))
-        halt = HaltRecord(key, reason[: limits.REASON], self._peer.name, int(self._peer.clock.wall() * 1000))
+        halt = HaltRecord(key, reason[: limits.MAX_REASON_LENGTH], self._peer.name, int(self._peer.clock.wall() * 1000))
         self._obey(halt, CALLER.get())
-        notified = self._tell(key)
-        await self._wait_kept(key)
-        return HaltAnswer(key, self._logged(key), notified)
+        notified = self._broadcast(key)
+        await self._wait_until_durable(key)
+        return HaltAnswer(key, self._is_committed(key), notified)
 
     async def run(self) -> None:
         """Store new halts, and broadcast and propose the uncommitted ones, until cancelled."""
         while True:
             self._wake.clear()
             await self._persist()
-            uncommitted = [halt.id for halt in self.unlogged]
+            uncommitted = [halt.id for halt in self.uncommitted]
             for halt_id in uncommitted:
-                self._tell(halt_id)
+                self._broadcast(halt_id)
                 await self._propose(halt_id)
-            await woken(self._wake, _HALT_RETRY if uncommitted else None)
+            await wait_for_event(self._wake, _RETRY_INTERVAL_SECONDS if uncommitted else None)
 
     # ---- Adding and lifting halts
 
     def _obey(self, halt: HaltRecord, caller: Caller | None) -> None:
         if halt.id in self._halts or halt.id in self._peer.state.lifted:
             return
-        if len(self._halts) >= limits.HALTS_LOCAL:
+        if len(self._halts) >= limits.MAX_LOCAL_HALTS:
             log.warning("ignored the halt %s: this peer already has %d halts", halt.id, len(self._halts))
             return
         log.warning("halted: %s (%s, from %s)", halt.reason or "no reason given", halt.id, halt.origin)
         self._halts[halt.id] = halt
         self._callers[halt.id] = caller
-        self._changed()
+        self._notify()
 
     def _on_message(self, sender: str, message: HaltMessage) -> None:
-        if _is_id(message.id):
-            reason = message.reason[: limits.REASON]
-            origin = message.origin[: limits.NAME]
+        if _is_valid_id(message.id):
+            reason = message.reason[: limits.MAX_REASON_LENGTH]
+            origin = message.origin[: limits.MAX_NAME_LENGTH]
             halt = HaltRecord(message.id, reason, origin, int(self._peer.clock.wall() * 1000))
             # A sender that has restarted no longer knows the caller.
-            self._obey(halt, known_caller(message.by))
+            self._obey(halt, parse_forwarded_caller(message.by))
 
     def _on_applied(self) -> None:
-        self._kept.set()
+        self._durability_changed.set()
         state = self._peer.state
         lifted = [halt_id for halt_id in self._halts if halt_id in state.lifted]
         for halt_id in lifted:
             del self._halts[halt_id]
-            self._requests.pop(halt_id, None)
+            self._request_ids.pop(halt_id, None)
             self._callers.pop(halt_id, None)
         if lifted:
-            self._changed()
+            self._notify()
 
-    def _changed(self) -> None:
+    def _notify(self) -> None:
         self._wake.set()
         for listener in self._listeners:
             listener()
 
-    def _logged(self, halt_id: str) -> bool:
+    def _is_committed(self, halt_id: str) -> bool:
         state = self._peer.state
         return halt_id in state.halts or halt_id in state.lifted
 
@@ -156,7 +156,7 @@ class LocalHalts:
 
     async def _persist(self) -> None:
         """Update the file. Halts are obeyed even if the write fails."""
-        if self._written == set(self._halts):
+        if self._persisted_ids == set(self._halts):
             return
         halts = dict(self._halts)
         write = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values())))
@@ -168,17 +168,17 @@ class LocalHalts:
         except (RaftchaosError, OSError) as error:
             log.error("cannot store this peer's halts for its next start: %s", error)
         else:
-            self._written = set(halts)
-            self._kept.set()
+            self._persisted_ids = set(halts)
+            self._durability_changed.set()
 
-    def _tell(self, halt_id: str) -> tuple[str, ...]:
+    def _broadcast(self, halt_id: str) -> tuple[str, ...]:
         """Send a halt to every reachable peer, and return their names together with this peer's."""
         halt = self._halts.get(halt_id)
         if halt is None:
             return (self._peer.name,)
         message = HaltMessage(halt.id, halt.reason, halt.origin, self._callers.get(halt_id))
         others = ({*self._peer.state.nodes} | {*self._peer.log.status().quorum.voters}) - {self._peer.name}
-        notified = [name for name in sorted(others) if self._peer.mailbox.send(name, message)]
+        notified = [name for name in sorted(others) if self._peer.bus.send(name, message)]
         return tuple(sorted([self._peer.name, *notified]))
 
     async def _propose(self, halt_id: str) -> None:
@@ -186,8 +186,8 @@ class LocalHalts:
         status = self._peer.log.status()
         if halt is None or not status.ready or not status.quorum.has_quorum:
             return
-        request_id = self._requests.setdefault(halt_id, "") or self._peer.request_ids.next()
-        self._requests[halt_id] = request_id
+        request_id = self._request_ids.setdefault(halt_id, "") or self._peer.request_ids.next()
+        self._request_ids[halt_id] = request_id
         try:
             outcome = await self._peer.log.propose(
                 request_id, encode(Halt(halt.id, halt.reason, halt.origin), self._callers.get(halt_id))
@@ -196,20 +196,20 @@ class LocalHalts:
             log.debug("the halt %s is not logged yet: %s", halt_id, error)
             return
         if not outcome.result.get("ok"):
-            self._requests.pop(halt_id, None)
+            self._request_ids.pop(halt_id, None)
             log.warning("the cluster refused the halt %s, this peer still obeys it: %s", halt_id, outcome.result)
 
-    async def _wait_kept(self, halt_id: str) -> None:
+    async def _wait_until_durable(self, halt_id: str) -> None:
         """Wait until the halt would survive a crash: it is in the log or, without a quorum, in the file."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_HALT_KEPT_WAIT):
-                while not self._logged(halt_id) and (
-                    self._peer.log.status().quorum.has_quorum or halt_id not in self._written
+            async with asyncio.timeout(_DURABILITY_TIMEOUT_SECONDS):
+                while not self._is_committed(halt_id) and (
+                    self._peer.log.status().quorum.has_quorum or halt_id not in self._persisted_ids
                 ):
-                    self._kept.clear()
-                    await self._kept.wait()
+                    self._durability_changed.clear()
+                    await self._durability_changed.wait()
 
 
-def _is_id(text: str) -> bool:
+def _is_valid_id(text: str) -> bool:
     """Return whether the log accepts this halt ID. A halt with an invalid ID could never be lifted."""
-    return text.isprintable() and 0 < len(text.encode()) <= limits.TASK_ID
+    return text.isprintable() and 0 < len(text.encode()) <= limits.MAX_TASK_ID_LENGTH

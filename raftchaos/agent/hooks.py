@@ -13,27 +13,27 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.core.asking import askers
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.core.asking import assigned_nodes
 from raftchaos.core.commands import HookCalled
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.probe_failures import ProbeFailure
-from raftchaos.model.resolved import Askers, ResolvedProbe
+from raftchaos.model.resolved import ResolvedProbe, SourcePolicy
 from raftchaos.model.tasks import Task
 
 ID_HEADER: Final = "Raftchaos-Id"
-_ATTEMPTS: Final = 3
-_AGAIN: Final = 1.0
-_ONCE: Final = 3600.0
+_MAX_ATTEMPTS: Final = 3
+_PROPOSAL_RETRY_SECONDS: Final = 1.0
+_NO_REPEAT_INTERVAL_SECONDS: Final = 3600.0
 """A probe interval so long that the probe process in effect calls a hook once, even if the hook is slow."""
 
 log = logging.getLogger(__name__)
 
 
-class Hooks:
+class HookRunner:
     """Runs hooks as probes in the probe process."""
 
-    def __init__(self, peer: ThisPeer, set_probes: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
+    def __init__(self, peer: PeerContext, set_probes: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
         """Create the runner.
 
         Args:
@@ -41,44 +41,44 @@ class Hooks:
             set_probes: Replaces the set of hooks to call. Each result must be passed to `on_result` with its key.
         """
         self._peer = peer
-        self._ask = set_probes
+        self._set_probes = set_probes
         self._due: dict[str, HookCalled] = {}
-        self._calls: dict[str, ResolvedProbe] = {}  # The probe for each hook that is due.
-        self._failures: dict[str, int] = {}
-        self._repeated: dict[str, int] = {}  # The number of failures before the latest attempt.
-        self._ended: dict[str, HookCalled] = {}
-        self._seen: tuple[object, object] = None, None
+        self._probes: dict[str, ResolvedProbe] = {}  # The probe for each hook that is due.
+        self._failure_counts: dict[str, int] = {}
+        self._retry_counts: dict[str, int] = {}  # The number of failures before the latest attempt.
+        self._results: dict[str, HookCalled] = {}
+        self._last_inputs: tuple[object, object] = None, None
         self._wake = asyncio.Event()
-        peer.log.on_applied(self._look)
+        peer.log.on_applied(self._refresh)
 
-    def answered(self, key: str, failure: ProbeFailure | None) -> None:
+    def on_result(self, key: str, failure: ProbeFailure | None) -> None:
         """Record the result of calling a hook, and schedule another attempt if it failed."""
-        if key not in self._due or key in self._ended:
+        if key not in self._due or key in self._results:
             return
-        self._failures[key] = 0 if failure is None else self._failures.get(key, 0) + 1
-        if failure is None or self._failures[key] >= _ATTEMPTS:
-            self._ended[key] = replace(self._due[key], failure=failure)
-            self._call()  # Stop the probe now, because committing the result may take a while.
+        self._failure_counts[key] = 0 if failure is None else self._failure_counts.get(key, 0) + 1
+        if failure is None or self._failure_counts[key] >= _MAX_ATTEMPTS:
+            self._results[key] = replace(self._due[key], failure=failure)
+            self._update_probes()  # Stop the probe now, because committing the result may take a while.
             self._wake.set()
         else:
-            asyncio.get_running_loop().call_later(self._calls[key].interval_seconds, self._repeat, key)
+            asyncio.get_running_loop().call_later(self._probes[key].interval_seconds, self._retry, key)
 
-    def _repeat(self, key: str) -> None:
+    def _retry(self, key: str) -> None:
         """Call a failed hook again, if it is still due."""
-        if key in self._failures:
-            self._repeated[key] = self._failures[key]
-            self._call()
+        if key in self._failure_counts:
+            self._retry_counts[key] = self._failure_counts[key]
+            self._update_probes()
 
-    def _call(self) -> None:
+    def _update_probes(self) -> None:
         """Send the unfinished hooks to the probe process.
 
         That process runs a probe at once when its definition changes, so a retry is triggered by changing the interval.
         """
-        self._ask(
+        self._set_probes(
             {
-                key: replace(probe, interval_seconds=_ONCE - self._repeated.get(key, 0))
-                for key, probe in self._calls.items()
-                if key not in self._ended
+                key: replace(probe, interval_seconds=_NO_REPEAT_INTERVAL_SECONDS - self._retry_counts.get(key, 0))
+                for key, probe in self._probes.items()
+                if key not in self._results
             }
         )
 
@@ -87,31 +87,31 @@ class Hooks:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            for key, command in list(self._ended.items()):
+            for key, command in list(self._results.items()):
                 try:
                     await self._peer.propose(command)
                 except RaftchaosError as error:
                     log.warning("the call of the hook %s is not recorded yet: %s", key, error.message)
-                    await asyncio.sleep(_AGAIN)
+                    await asyncio.sleep(_PROPOSAL_RETRY_SECONDS)
                     self._wake.set()
 
-    def _look(self) -> None:
+    def _refresh(self) -> None:
         """Recompute the hooks that are due on this node if the tasks or nodes have changed."""
         state = self._peer.state
-        if self._seen[0] is state.tasks and self._seen[1] is state.nodes:
+        if self._last_inputs[0] is state.tasks and self._last_inputs[1] is state.nodes:
             return
-        self._seen = state.tasks, state.nodes
+        self._last_inputs = state.tasks, state.nodes
         self._due = {}
-        self._calls = {}
+        self._probes = {}
         for task in state.tasks.values():
-            if task.hooks_at is not None and self._peer.name in askers(Askers.ONE, task, state.nodes):
-                self._add(task)
-        self._ended = {key: command for key, command in self._ended.items() if key in self._due}
-        self._failures = {key: count for key, count in self._failures.items() if key in self._due}
-        self._repeated = {key: count for key, count in self._repeated.items() if key in self._due}
-        self._call()
+            if task.hooks_at is not None and self._peer.name in assigned_nodes(SourcePolicy.ONE, task, state.nodes):
+                self._add_due_hooks(task)
+        self._results = {key: command for key, command in self._results.items() if key in self._due}
+        self._failure_counts = {key: count for key, count in self._failure_counts.items() if key in self._due}
+        self._retry_counts = {key: count for key, count in self._retry_counts.items() if key in self._due}
+        self._update_probes()
 
-    def _add(self, task: Task) -> None:
+    def _add_due_hooks(self, task: Task) -> None:
         """Add the hooks of a task that are due and have not been called yet."""
         trigger = task.hooks_at
         assert trigger is not None
@@ -124,4 +124,4 @@ class Hooks:
                     headers = {**(probe.parameters.get("headers") or {}), ID_HEADER: key}
                     probe = replace(probe, parameters={**probe.parameters, "headers": headers})
                 self._due[key] = HookCalled(task.id, index, trigger)
-                self._calls[key] = probe
+                self._probes[key] = probe

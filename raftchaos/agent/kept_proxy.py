@@ -5,20 +5,28 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.address import HTTPS, format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
-from raftchaos.core.proxied import INNER_TLS, OWN, TlsFiles
+from raftchaos.address import (
+    HTTPS,
+    format_address,
+    is_ip_address,
+    is_loopback,
+    parse_address,
+    parse_port_range,
+    parse_service,
+)
+from raftchaos.core.proxied import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import UsageError
-from raftchaos.identity.tls_services import check_service_files
+from raftchaos.identity.tls_services import check_upstream_tls_files
 from raftchaos.identity.tls_termination import check_certificate
 from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
 
-_HERE: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
+_LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
 """Hosts that a client or listener on this machine treats as 127.0.0.1."""
 
 
 @dataclass(frozen=True, slots=True)
-class KeptProxy:
+class ProxyConfig:
     """The configuration of a proxy, as stored in the data directory."""
 
     name: str
@@ -40,47 +48,51 @@ class KeptProxy:
     cluster: str = ""
 
     @property
-    def parts(self) -> dict[str, str]:
+    def server_proxies(self) -> dict[str, str]:
         """The listen addresses, by proxy name, of the extra proxies for the servers of a clustered upstream."""
         if not self.cluster:
             return {}
-        host, ports = parse_ports(self.cluster)
+        host, ports = parse_port_range(self.cluster)
         return {f"{self.name}-{number}": format_address(host, port) for number, port in enumerate(ports, 1)}
 
     @property
-    def files(self) -> TlsFiles:
+    def tls_files(self) -> TlsFiles:
         """The proxy's TLS settings."""
         return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
 
-    def record(self) -> ProxyRecord:
+    def to_record(self) -> ProxyRecord:
         """Return the proxy as the API shows it, without statistics."""
         certificates = self.certificate, self.own_certificate
         return ProxyRecord(self.name, self.listen, self.upstream, None, *certificates, self.called, self.cluster)
 
 
-def check(config: KeptProxy) -> None:
+def validate_proxy(config: ProxyConfig) -> None:
     """Raise `UsageError` if a name, address or certificate is invalid. This reads the proxy's TLS files."""
     listen = config.listen
     upstream = config.upstream
-    files = config.files
-    for name in (config.name, *config.parts):
+    files = config.tls_files
+    for name in (config.name, *config.server_proxies):
         if not is_proxy_name(name):
             raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
-    if config.cluster and files.certificate == OWN:
-        raise UsageError(f"found the certificate {OWN} for a cluster, expected a file: its servers have many names")
+    if config.cluster and files.certificate == AUTO_CERTIFICATE:
+        raise UsageError(
+            f"found the certificate {AUTO_CERTIFICATE} for a cluster, expected a file: its servers have many names"
+        )
     listen_host, listen_port = parse_address(listen, any_port=True)
     upstream_host, upstream_port, https = parse_service(upstream)
-    if listen_port == upstream_port and _HERE.get(listen_host, listen_host) == _HERE.get(upstream_host, upstream_host):
+    if listen_port == upstream_port and _LOOPBACK_ALIASES.get(listen_host, listen_host) == _LOOPBACK_ALIASES.get(
+        upstream_host, upstream_host
+    ):
         raise UsageError(
             f"found {listen} as the address of both the proxy and its service, expected two different ones"
         )
     if files.tls:
-        _check_inner_tls(config)
-    if files.certificate != OWN:
+        _validate_inner_tls(config)
+    if files.certificate != AUTO_CERTIFICATE:
         check_certificate(files.certificate, files.key)
-    elif files.key or not https or is_address(upstream_host):
+    elif files.key or not https or is_ip_address(upstream_host):
         raise UsageError(
-            f"found the certificate {OWN} for {upstream}, expected https:// and a host name, without a key"
+            f"found the certificate {AUTO_CERTIFICATE} for {upstream}, expected https:// and a host name, without a key"
         )
     elif not is_loopback(listen_host) or listen_port != upstream_port:
         raise UsageError(
@@ -90,21 +102,21 @@ def check(config: KeptProxy) -> None:
             "always with the port of the service",
         )
     if https:
-        check_service_files(files.ca, files.client_certificate)
+        check_upstream_tls_files(files.ca, files.client_certificate)
     elif files.ca or files.client_certificate:
         raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
 
 
-def _check_inner_tls(config: KeptProxy) -> None:
+def _validate_inner_tls(config: ProxyConfig) -> None:
     tls = config.tls
-    if tls not in INNER_TLS:
-        raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS)}")
+    if tls not in INNER_TLS_MODES:
+        raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS_MODES)}")
     if config.cluster or config.upstream.startswith(HTTPS):
         upstream = "a cluster" if config.cluster else config.upstream
         raise UsageError(f"found tls {tls} for {upstream}, expected it only for HOST:PORT of one PostgreSQL or MySQL")
     if tls == "refuse" and config.certificate:
         raise UsageError("found tls refuse with a certificate, expected none; starttls would use it")
-    if tls == "starttls" and config.certificate in ("", OWN):
+    if tls == "starttls" and config.certificate in ("", AUTO_CERTIFICATE):
         raise UsageError(
             "found tls starttls without the file of a certificate, expected certificate and key",
             hint="for clients that only require TLS any will do: "

@@ -12,23 +12,23 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.agent.pauses import woken
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.pauses import wait_for_event
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import Command, LeaderStarted, encode
 from raftchaos.core.interfaces import ReplicaStatus
-from raftchaos.core.judging.readings import Heard, Readings
-from raftchaos.core.judging.steady_state import Judge, SteadyStates
+from raftchaos.core.judging.readings import SampleAck, SampleBatch
+from raftchaos.core.judging.steady_state import Evaluator, SteadyStateEvaluator
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict, Pong, WaitingPing
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
 from raftchaos.model.nodes import NodeStatus
 
-_ROUND_TIMEOUT: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
-_ROUNDS_APART: Final = 0.1  # For large clusters, because a round costs more than a ping.
-_REST: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
+_ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
+_MIN_ROUND_INTERVAL_SECONDS: Final = 0.1  # For large clusters, because a round costs more than a ping.
+_IDLE_TICK_SECONDS: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
 
-Planner = Callable[[ClusterState, int, Judge], list[Command]]
+Planner = Callable[[ClusterState, int, Evaluator], list[Command]]
 """A function that returns the commands that are due, given the state, the time in ms, and the evaluator."""
 
 
@@ -38,20 +38,22 @@ class _LeaderTerm:
     def __init__(self, term: int, now: float) -> None:
         self.term = term
         self.leases = LeaderLeases(term, now)
-        self.services = SteadyStates()
-        self.heard: dict[str, tuple[int, int]] = {}  # Per node: (incarnation, sample number).
+        self.evaluator = SteadyStateEvaluator()
+        self.last_sample: dict[str, tuple[int, int]] = {}  # Per node: (incarnation, sample number).
         self.announced = False  # Whether `LeaderStarted` has been proposed.
-        self.proposed: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
+        self.proposed_at: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
         self.batch_index = 0  # The log index of the last entry in the planner's latest batch.
         self.batch_at = float("-inf")
 
-    def planner_waits(self, now: float, applied_index: int) -> bool:
+    def is_batch_pending(self, now: float, applied_index: int) -> bool:
         """Return whether the planner's latest batch is still unapplied, so that planning would only repeat it."""
-        return applied_index < self.batch_index and now - self.batch_at < limits.PROPOSAL_PATIENCE
+        return applied_index < self.batch_index and now - self.batch_at < limits.PROPOSAL_RETRY_DELAY
 
-    def forget_old(self, now: float) -> None:
+    def expire_proposals(self, now: float) -> None:
         """Forget old proposals, so that their commands may be proposed again."""
-        self.proposed = {command: at for command, at in self.proposed.items() if now - at < limits.PROPOSAL_PATIENCE}
+        self.proposed_at = {
+            command: at for command, at in self.proposed_at.items() if now - at < limits.PROPOSAL_RETRY_DELAY
+        }
 
 
 class Leader:
@@ -62,44 +64,44 @@ class Leader:
     discards the state of its term, and its commands are neither forwarded nor retried.
     """
 
-    def __init__(self, peer: ThisPeer, plan: Planner = plan) -> None:
+    def __init__(self, peer: PeerContext, plan: Planner = plan) -> None:
         self._peer = peer
         self._plan = plan
-        self._reign: _LeaderTerm | None = None
+        self._leadership: _LeaderTerm | None = None
         self._wake = asyncio.Event()
-        self._rests = False
+        self._is_idle = False
         self._round_wanted = asyncio.Event()
-        peer.mailbox.register(Ping, self._on_ping)
-        peer.mailbox.register(Readings, self._on_readings)
+        peer.bus.register(Ping, self._on_ping)
+        peer.bus.register(SampleBatch, self._on_samples)
         peer.log.on_applied(self._wake.set)
         peer.log.on_change(self._wake.set)
 
     @property
     def acting(self) -> bool:
         """Whether this peer leads and has applied all entries of earlier terms."""
-        leadership = self._current_reign(self._peer.log.status())
+        leadership = self._current_leadership(self._peer.log.status())
         return leadership is not None and self._may_act(leadership)
 
-    def silences(self) -> dict[str, float]:
+    def seconds_since_contact(self) -> dict[str, float]:
         """Return the seconds since the last ping of each node, or nothing if this peer does not lead."""
-        leadership = self._current_reign(self._peer.log.status())
-        return {} if leadership is None else leadership.leases.silences(self._peer.clock.boot())
+        leadership = self._current_leadership(self._peer.log.status())
+        return {} if leadership is None else leadership.leases.silence_seconds(self._peer.clock.boot())
 
     async def run(self) -> None:
         """Perform the leader's duties whenever this peer leads, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._act())
-            group.create_task(self._answer())
+            group.create_task(self._tick_forever())
+            group.create_task(self._answer_pings())
 
     # ---- Leadership
 
-    def _current_reign(self, status: ReplicaStatus) -> _LeaderTerm | None:
+    def _current_leadership(self, status: ReplicaStatus) -> _LeaderTerm | None:
         """Return the state of the current term, creating it if the term is new, or None if this peer does not lead."""
         if status.role != "leader":
-            self._reign = None
-        elif self._reign is None or self._reign.term != status.term:
-            self._reign = _LeaderTerm(status.term, self._peer.clock.boot())
-        return self._reign
+            self._leadership = None
+        elif self._leadership is None or self._leadership.term != status.term:
+            self._leadership = _LeaderTerm(status.term, self._peer.clock.boot())
+        return self._leadership
 
     def _may_act(self, leadership: _LeaderTerm) -> bool:
         return leadership.announced and self._peer.state.term == leadership.term
@@ -110,23 +112,23 @@ class Leader:
     # ---- Pings and samples
 
     def _on_ping(self, sender: str, ping: Ping) -> None:
-        leadership = self._current_reign(self._peer.log.status())
+        leadership = self._current_leadership(self._peer.log.status())
         if leadership is None or ping.name != sender:
             return
         now = self._peer.clock.boot()
         node = self._peer.state.nodes.get(sender)
         verdict = leadership.leases.on_ping(now, ping, node)
-        if self._rests and node is not None and (ping.unwell or node.status is NodeStatus.FAILED):
+        if self._is_idle and node is not None and (ping.health_problems or node.status is NodeStatus.FAILED):
             self._wake.set()
         if verdict is PingVerdict.WAITING:
             self._round_wanted.set()
 
-    def _on_readings(self, sender: str, message: Readings) -> None:
+    def _on_samples(self, sender: str, message: SampleBatch) -> None:
         """Pass a node's samples to the evaluator, skipping duplicates, and acknowledge them.
 
         Samples that arrive before this leader knows the phase of each task are ignored; the node sends them again.
         """
-        leadership = self._current_reign(self._peer.log.status())
+        leadership = self._current_leadership(self._peer.log.status())
         state = self._peer.state
         node = state.nodes.get(sender)
         if (
@@ -136,62 +138,62 @@ class Leader:
             or node.incarnation != message.incarnation
         ):
             return
-        incarnation, last_number = leadership.heard.get(sender, (0, 0))
+        incarnation, last_number = leadership.last_sample.get(sender, (0, 0))
         if incarnation != node.incarnation:
             last_number = 0
         new_samples = message.readings[max(0, last_number + 1 - message.first) :]
-        leadership.services.hear(int(self._peer.clock.wall() * 1000), state, sender, new_samples)
+        leadership.evaluator.on_samples(int(self._peer.clock.wall() * 1000), state, sender, new_samples)
         last_number = max(last_number, message.first + len(message.readings) - 1)
-        leadership.heard[sender] = node.incarnation, last_number
-        self._peer.mailbox.send(sender, Heard(leadership.term, node.incarnation, last_number))
+        leadership.last_sample[sender] = node.incarnation, last_number
+        self._peer.bus.send(sender, SampleAck(leadership.term, node.incarnation, last_number))
 
-    async def _answer(self) -> None:
+    async def _answer_pings(self) -> None:
         """Run one confirmation round after another. Each answers all pings that arrived before it began."""
         while True:
             await self._round_wanted.wait()
             self._round_wanted.clear()
-            leadership = self._current_reign(self._peer.log.status())
+            leadership = self._current_leadership(self._peer.log.status())
             if leadership is None or not self._may_act(leadership):
                 continue  # `_tick` requests the round again once this peer may act.
             pings = leadership.leases.take_waiting()
             if not pings:
                 continue
             try:
-                commit_index = await self._peer.log.confirm_leadership(timeout=_ROUND_TIMEOUT)
+                commit_index = await self._peer.log.confirm_leadership(timeout=_ROUND_TIMEOUT_SECONDS)
             except NoQuorum:
                 continue  # No lease may be renewed without a majority. The nodes keep pinging.
             self._send_pongs(leadership, pings, commit_index)
-            if len(self._peer.state.nodes) > limits.VOTERS:
-                await asyncio.sleep(_ROUNDS_APART)
+            if len(self._peer.state.nodes) > limits.MAX_VOTERS:
+                await asyncio.sleep(_MIN_ROUND_INTERVAL_SECONDS)
 
     def _send_pongs(self, leadership: _LeaderTerm, pings: list[WaitingPing], commit_index: int) -> None:
-        if self._current_reign(self._peer.log.status()) is not leadership:
+        if self._current_leadership(self._peer.log.status()) is not leadership:
             return
         wall_ms = int(self._peer.clock.wall() * 1000)
-        for ping in leadership.leases.answered(pings, self._peer.state):
+        for ping in leadership.leases.filter_answerable(pings, self._peer.state):
             self._peer.meter.heartbeat(ping.name)
             pong = Pong(ping.seq, ping.incarnation, commit_index, wall_ms)
-            self._peer.mailbox.send(ping.name, pong)  # If a pong is lost, the next one replaces it.
+            self._peer.bus.send(ping.name, pong)  # If a pong is lost, the next one replaces it.
 
     # ---- Proposing commands
 
-    async def _act(self) -> None:
+    async def _tick_forever(self) -> None:
         while True:
-            self._rests = False
+            self._is_idle = False
             self._tick()
             timeout: float | None
-            if self._reign is None:
+            if self._leadership is None:
                 timeout = None
-            elif self._rests:
-                timeout = _REST
+            elif self._is_idle:
+                timeout = _IDLE_TICK_SECONDS
             else:
-                timeout = limits.LEADER_TICK
-            await woken(self._wake, timeout)
+                timeout = limits.LEADER_TICK_INTERVAL
+            await wait_for_event(self._wake, timeout)
             self._wake.clear()
 
     def _tick(self) -> None:
         status = self._peer.log.status()
-        leadership = self._current_reign(status)
+        leadership = self._current_leadership(status)
         if leadership is None:
             return
         now = self._peer.clock.boot()
@@ -200,8 +202,8 @@ class Leader:
             announcement = encode(LeaderStarted(leadership.term, status.name))
             leadership.announced = status.leader_ready and self._propose(announcement, leadership.term)
         elif self._may_act(leadership):
-            leadership.forget_old(now)
-            due_commands = leadership.leases.due(now, self._peer.state)
+            leadership.expire_proposals(now)
+            due_commands = leadership.leases.due_commands(now, self._peer.state)
             if int(self._peer.clock.wall() * 1000) < self._peer.state.leader_ms:
                 # The clock was set back. Announce again, or timeouts that count from the announcement would be delayed.
                 due_commands.append(LeaderStarted(leadership.term, status.name))
@@ -210,17 +212,17 @@ class Leader:
             if leadership.leases.has_waiting:
                 self._round_wanted.set()
             state = self._peer.state
-            self._rests = not (state.tasks or due_commands or leadership.proposed) and leadership.leases.calm(
-                now + _REST, state
-            )
+            self._is_idle = not (
+                state.tasks or due_commands or leadership.proposed_at
+            ) and leadership.leases.is_quiet_until(now + _IDLE_TICK_SECONDS, state)
 
     def _plan_next(self, leadership: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
-        if leadership.planner_waits(now, status.applied_index):
+        if leadership.is_batch_pending(now, status.applied_index):
             return
         state = self._peer.state
         now_ms = int(self._peer.clock.wall() * 1000)
-        leadership.services.look(now_ms, state)
-        if self._propose_due(leadership, now, self._plan(state, now_ms, leadership.services)):
+        leadership.evaluator.update(now_ms, state)
+        if self._propose_due(leadership, now, self._plan(state, now_ms, leadership.evaluator)):
             leadership.batch_index = self._peer.log.status().last_index
             leadership.batch_at = now
 
@@ -231,9 +233,9 @@ class Leader:
         """
         any_proposed = False
         for encoded in map(encode, commands):
-            if encoded in leadership.proposed:
+            if encoded in leadership.proposed_at:
                 continue
             if self._propose(encoded, leadership.term):  # On failure, the command is due again at the next tick.
-                leadership.proposed[encoded] = now
+                leadership.proposed_at[encoded] = now
                 any_proposed = True
         return any_proposed

@@ -10,12 +10,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from raftchaos import limits
-from raftchaos.agent.pauses import woken
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.pauses import wait_for_event
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.leases.leader_leases import Ping, Pong
 from raftchaos.core.leases.node_lease import LeaseChange, NodeLease
 
-_RUNS_REVERTING: Final = 200
+_MAX_REVERTING_RUNS_PER_PING: Final = 200
 
 
 class LeaseListener(Protocol):
@@ -31,7 +31,7 @@ class LeaseListener(Protocol):
         """Handle the expiry of a lease, which ends everything started or granted under it. Called once per epoch."""
 
 
-class LeaseKeeper:
+class LeaseRenewer:
     """The node's side of the lease protocol.
 
     Pinging begins as soon as the local state shows this node's registration. A ping is sent every
@@ -40,7 +40,7 @@ class LeaseKeeper:
 
     def __init__(
         self,
-        peer: ThisPeer,
+        peer: PeerContext,
         *,
         health: Callable[[], Sequence[str]],
         reverting: Callable[[], Sequence[str]] = tuple,
@@ -58,11 +58,11 @@ class LeaseKeeper:
         self._reverting = reverting
         self._listeners: list[LeaseListener] = []
         self._wake = asyncio.Event()
-        self._pinged: str | None = None
+        self._pinged_leader: str | None = None
         self._pinged_at = float("-inf")
-        self._unsent = False
-        self._changed = False  # Whether a connection or the leader has changed since the last ping.
-        peer.mailbox.register(Pong, self._on_pong)
+        self._last_ping_failed = False
+        self._cluster_changed = False  # Whether a connection or the leader has changed since the last ping.
+        peer.bus.register(Pong, self._on_pong)
         peer.log.on_applied(self._on_applied)
         peer.log.on_change(self._on_change)
 
@@ -70,16 +70,16 @@ class LeaseKeeper:
         """Add a listener. Listeners are called in the order in which they were added."""
         self._listeners.append(listener)
 
-    def running(self) -> bool:
+    def has_lease(self) -> bool:
         """Return whether the lease is valid. This reads the clock, so it is correct even after a process freeze."""
-        return self.lease.running(self._peer.clock.boot())
+        return self.lease.is_valid(self._peer.clock.boot())
 
     async def run(self) -> None:
         """Send pings and detect the expiry of the lease, until cancelled."""
         while True:
-            self._tell(self.lease.check(self._peer.clock.boot()))
+            self._notify(self.lease.check(self._peer.clock.boot()))
             self._ping_if_due()
-            await woken(self._wake, self._pause())
+            await wait_for_event(self._wake, self._seconds_until_due())
             self._wake.clear()
 
     # ---- Sending pings
@@ -89,12 +89,12 @@ class LeaseKeeper:
         if leader is None or self._peer.node is None:
             return
         now = self._peer.clock.boot()
-        retry = leader != self._pinged or (self._unsent and self._changed)
+        retry = leader != self._pinged_leader or (self._last_ping_failed and self._cluster_changed)
         if not retry and now - self._pinged_at < limits.PING_INTERVAL:
             return
-        self._pinged = leader
+        self._pinged_leader = leader
         self._pinged_at = now
-        self._changed = False
+        self._cluster_changed = False
         ping = Ping(
             self._peer.name,
             self._peer.incarnation,
@@ -102,18 +102,20 @@ class LeaseKeeper:
             seq=self.lease.ping(now),
             applied=self._peer.log.status().applied_index,
             newest_pong=self.lease.newest_pong,
-            unwell=tuple(reason[: limits.UNWELL_REASON] for reason in self._health())[: limits.UNWELL_REASONS],
-            reverting=tuple(self._reverting())[:_RUNS_REVERTING],
+            health_problems=tuple(reason[: limits.MAX_DEGRADED_REASON_BYTES] for reason in self._health())[
+                : limits.MAX_DEGRADED_REASONS
+            ],
+            reverting=tuple(self._reverting())[:_MAX_REVERTING_RUNS_PER_PING],
         )
-        self._unsent = not self._peer.mailbox.send(leader, ping)
+        self._last_ping_failed = not self._peer.bus.send(leader, ping)
 
-    def _pause(self) -> float:
+    def _seconds_until_due(self) -> float:
         """Return the time until the next ping or the lease's expiry. Timers ignore a suspend, so `run` rechecks."""
         now = self._peer.clock.boot()
         delay = self._pinged_at + limits.PING_INTERVAL - now
         if delay <= 0:  # A ping is due but cannot be sent. The change that allows it will wake the loop.
             delay = limits.PING_INTERVAL
-        if self.lease.running(now):
+        if self.lease.is_valid(now):
             delay = min(delay, self.lease.end - now)
         return delay
 
@@ -122,19 +124,19 @@ class LeaseKeeper:
     def _on_pong(self, sender: str, pong: Pong) -> None:
         if pong.incarnation != self._peer.incarnation:
             return  # The pong answers a ping of an earlier incarnation.
-        self._peer.clock.follow(pong.wall_ms)
-        self._tell(self.lease.on_pong(pong.seq, pong.commit, self._peer.clock.boot()))
+        self._peer.clock.sync_to_leader(pong.wall_ms)
+        self._notify(self.lease.on_pong(pong.seq, pong.commit, self._peer.clock.boot()))
 
     def _on_applied(self) -> None:
-        self._tell(self.lease.on_applied(self._peer.log.status().applied_index, self._peer.clock.boot()))
-        if self._pinged is None and self._peer.node is not None:
+        self._notify(self.lease.on_applied(self._peer.log.status().applied_index, self._peer.clock.boot()))
+        if self._pinged_leader is None and self._peer.node is not None:
             self._wake.set()  # These entries have registered the node.
 
     def _on_change(self) -> None:
-        self._changed = True
+        self._cluster_changed = True
         self._wake.set()
 
-    def _tell(self, change: LeaseChange) -> None:
+    def _notify(self, change: LeaseChange) -> None:
         if change.lapsed is not None:
             for listener in self._listeners:
                 listener.on_lapsed(change.lapsed)

@@ -11,16 +11,16 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.address import format_address, is_address, parse_address
+from raftchaos.address import format_address, is_ip_address, parse_address
 from raftchaos.core.interfaces import HasFileno
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 
 T = TypeVar("T")
 
 
-async def at_address(address: str, function: Callable[..., T], *arguments: object) -> T:
+async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
     """Call a function that resolves `address`, in a thread if it has a host name, whose lookup may take seconds."""
-    if is_address(parse_address(address, any_port=True)[0]):
+    if is_ip_address(parse_address(address, any_port=True)[0]):
         return function(*arguments)
     return await asyncio.to_thread(function, *arguments)
 
@@ -32,15 +32,15 @@ def listen_on(address: str) -> socket.socket:
         HostEnvironmentError: If that fails. Unless resolution failed, the details hold the numeric `address` and the
             system's `reason`.
     """
-    family, sockaddr = place_of(address)
+    family, sockaddr = resolve_listen_address(address)
     sock = None
     try:
-        sock = _bound(family, sockaddr)
+        sock = _bind(family, sockaddr)
         if sockaddr[1] == 0:
             # Bind again, explicitly, to the port that the kernel chose. Only an explicitly bound port stays reserved
             # while the socket is not listening, as during the fault `connection_refused`.
             with sock:
-                sock = _bound(family, sock.getsockname())
+                sock = _bind(family, sock.getsockname())
         sock.listen(limits.PROXY_BACKLOG)
         sock.setblocking(False)
     except OSError as error:
@@ -54,19 +54,19 @@ def listen_on(address: str) -> socket.socket:
             )
         elif error.errno == errno.EACCES:
             hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"cannot listen on {address}: {reason}",
             hint=hint,
-            details={"address": shown(sockaddr), "reason": reason},
+            details={"address": format_socket_address(sockaddr), "reason": reason},
         ) from error
     return sock
 
 
-Place = tuple[Any, ...]
+SocketAddress = tuple[Any, ...]
 """A numeric address in the form that `socket.bind` takes."""
 
 
-def place_of(address: str) -> tuple[int, Place]:
+def resolve_listen_address(address: str) -> tuple[int, SocketAddress]:
     """Return the address family and socket address for `HOST:PORT`. Raises `HostEnvironmentError`."""
     host, port = parse_address(address, any_port=True)
     if host == "::" and not _has_ipv6():
@@ -74,7 +74,7 @@ def place_of(address: str) -> tuple[int, Place]:
     try:
         candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:
-        raise MachineUnusable(f"cannot listen on {address}: {error.strerror or error}") from error
+        raise HostEnvironmentError(f"cannot listen on {address}: {error.strerror or error}") from error
     # Prefer IPv4: `localhost` also resolves to ::1, but users mean the address on which services listen.
     family, _, _, _, sockaddr = min(candidates, key=lambda candidate: candidate[0] != socket.AF_INET)
     return family, sockaddr
@@ -86,7 +86,7 @@ def _has_ipv6() -> bool:
     return False
 
 
-def _bound(family: int, sockaddr: Place) -> socket.socket:
+def _bind(family: int, sockaddr: SocketAddress) -> socket.socket:
     """Return a socket that is bound to the address. Raises `OSError`."""
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -100,15 +100,15 @@ def _bound(family: int, sockaddr: Place) -> socket.socket:
     return sock
 
 
-def shown(sockaddr: Place) -> str:
+def format_socket_address(sockaddr: SocketAddress) -> str:
     """Format a socket address as `HOST:PORT`."""
     return format_address(*sockaddr[:2])
 
 
-def address_of(sock: HasFileno) -> str:
+def bound_address(sock: HasFileno) -> str:
     """Return the `HOST:PORT` to which a socket is bound."""
     duplicate = socket.socket(fileno=os.dup(sock.fileno()))
     try:
-        return shown(duplicate.getsockname())
+        return format_socket_address(duplicate.getsockname())
     finally:
         duplicate.close()

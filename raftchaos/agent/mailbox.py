@@ -9,25 +9,25 @@ from typing import Any, TypeVar
 import msgspec
 
 from raftchaos.core.interfaces import ReplicatedLog
-from raftchaos.records.record import Message
+from raftchaos.records.record import PeerMessage
 
 log = logging.getLogger(__name__)
-M = TypeVar("M", bound=Message)
+M = TypeVar("M", bound=PeerMessage)
 
 
-class Mailbox:
+class MessageBus:
     """Sends messages and dispatches incoming ones. It is the replica's only message handler."""
 
     def __init__(self, replicated: ReplicatedLog) -> None:
         self._log = replicated
-        self._handlers: dict[str, tuple[type[Message], Callable[[str, Any], None]]] = {}
+        self._handlers: dict[str, tuple[type[PeerMessage], Callable[[str, Any], None]]] = {}
         replicated.on_message(self._on_message)
 
     def register(self, message_class: type[M], handler: Callable[[str, M], None]) -> None:
         """Set the handler for a message class. It receives the sender's name and the message, and must not block."""
         self._handlers[message_class.__name__] = (message_class, handler)
 
-    def send(self, peer: str, message: Message) -> bool:
+    def send(self, peer: str, message: PeerMessage) -> bool:
         """Send a message to a peer, with the guarantees and result of `ReplicatedLog.send`."""
         return self._log.send(peer, msgspec.to_builtins(message, builtin_types=(bytes,)))
 

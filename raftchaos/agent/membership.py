@@ -17,8 +17,8 @@ from collections import OrderedDict
 from typing import Any, Final, Literal, NamedTuple
 
 from raftchaos import limits
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.core.callers import CALLER, known_caller
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.core.callers import CALLER, parse_forwarded_caller
 from raftchaos.core.commands import AdmitNode, RemoveNode
 from raftchaos.core.interfaces import ReplicaStatus
 from raftchaos.core.services import no_quorum_hint, no_quorum_message
@@ -29,26 +29,26 @@ from raftchaos.errors import (
     RaftchaosError,
     Refused,
     UsageError,
-    error_of_code,
+    error_from_code,
 )
 from raftchaos.model.api.cluster import JoinBody, Quorum
 from raftchaos.model.roles import Role
-from raftchaos.records.record import Message
+from raftchaos.records.record import PeerMessage
 
-_PROMOTION_TIMEOUT: Final = 5.0  # Short, because an observer has most of the log and other changes must wait.
-_MEMBERSHIP_QUEUE: Final = 64
-_MAX_REMEMBERED_RESPONSES: Final = 4 * _MEMBERSHIP_QUEUE
-_MEMBERSHIP_RETRY: Final = 1.0  # Requests are repeated because the leader may have changed.
-_REMOVAL_LEFT: Final = limits.MEMBERSHIP_TIMEOUT + 5.0  # After this, the leader completes the removal.
+_PROMOTION_TIMEOUT_SECONDS: Final = 5.0  # Short, because an observer has most of the log and other changes must wait.
+_MAX_PENDING_REQUESTS: Final = 64
+_MAX_REMEMBERED_RESPONSES: Final = 4 * _MAX_PENDING_REQUESTS
+_RETRY_INTERVAL_SECONDS: Final = 1.0  # Requests are repeated because the leader may have changed.
+_ABANDONED_REMOVAL_SECONDS: Final = limits.MEMBERSHIP_TIMEOUT + 5.0  # After this, the leader completes the removal.
 
 LOGGER = logging.getLogger(__name__)
 
 
-class Wish(Message, frozen=True):
+class MembershipRequest(PeerMessage, frozen=True):
     """A request to the leader to change the membership."""
 
-    request: str
-    what: Literal["join", "observe", "promote", "remove"]
+    request_id: str
+    action: Literal["join", "observe", "promote", "remove"]
     name: str
     directory: str = ""
     """The data directory ID of the peer to add or remove. Empty matches any directory."""
@@ -56,41 +56,43 @@ class Wish(Message, frozen=True):
     api_address: str = ""
     key: str = ""
     """See `AdmitNode`."""
-    by: Any = None
+    caller: Any = None
     """The caller who requested the change."""
 
 
-class Granted(Message, frozen=True):
+class MembershipResponse(PeerMessage, frozen=True):
     """The leader's response: success, or the error that prevented the change."""
 
-    request: str
+    request_id: str
     code: str = ""
     """The error code, or empty on success."""
     error: str = ""
     hint: str = ""
 
 
-class _Newcomer(NamedTuple):
+class _JoiningPeer(NamedTuple):
     address: str
     """The peer's Raft address."""
     observes: bool
     """Whether the peer asked to be an observer."""
 
 
-class Membership:
+class MembershipManager:
     """Requests membership changes from the leader, and applies them when this peer leads."""
 
-    def __init__(self, peer: ThisPeer) -> None:
+    def __init__(self, peer: PeerContext) -> None:
         self._peer = peer
-        self._waiting: dict[str, asyncio.Future[Granted]] = {}
-        self._asked: asyncio.Queue[tuple[str, Wish]] = asyncio.Queue(_MEMBERSHIP_QUEUE)
-        self._joining: OrderedDict[str, _Newcomer] = OrderedDict()  # By name.
-        self._served: OrderedDict[str, Granted | None] = OrderedDict()  # By request ID; None while pending.
+        self._responses: dict[str, asyncio.Future[MembershipResponse]] = {}
+        self._incoming: asyncio.Queue[tuple[str, MembershipRequest]] = asyncio.Queue(_MAX_PENDING_REQUESTS)
+        self._joining: OrderedDict[str, _JoiningPeer] = OrderedDict()  # By name.
+        self._response_cache: OrderedDict[str, MembershipResponse | None] = (
+            OrderedDict()
+        )  # By request ID; None while pending.
         self._wake = asyncio.Event()
-        self._turn = asyncio.Lock()
+        self._change_lock = asyncio.Lock()
         self._adding: asyncio.Task[None] | None = None
-        peer.mailbox.register(Wish, self._on_wish)
-        peer.mailbox.register(Granted, self._on_answer)
+        peer.bus.register(MembershipRequest, self._on_request)
+        peer.bus.register(MembershipResponse, self._on_response)
 
     # ---- The requesting peer
 
@@ -102,7 +104,7 @@ class Membership:
             NoQuorum: If the cluster has no quorum.
         """
         action: Literal["observe", "join"] = "observe" if body.observer else "join"
-        request = Wish(
+        request = MembershipRequest(
             self._peer.request_ids.next(),
             action,
             body.name,
@@ -112,24 +114,26 @@ class Membership:
             key or "",
             CALLER.get(),
         )
-        await self._ask(request)
+        await self._send_request(request)
 
     async def promote(self, name: str) -> None:
         """Ask the leader to make an observer a voter. Raises `NotFound`, `Refused` or `NoQuorum`."""
-        await self._ask(Wish(self._peer.request_ids.next(), "promote", name, by=CALLER.get()))
+        await self._send_request(MembershipRequest(self._peer.request_ids.next(), "promote", name, caller=CALLER.get()))
 
     async def remove(self, name: str) -> None:
         """Ask the leader to remove the peer that now has this name. Raises `NotFound`, `Refused` or `NoQuorum`."""
         node = self._peer.state.nodes.get(name)
         directory = "" if node is None else node.directory
         try:
-            await self._ask(Wish(self._peer.request_ids.next(), "remove", name, directory, by=CALLER.get()))
+            await self._send_request(
+                MembershipRequest(self._peer.request_ids.next(), "remove", name, directory, caller=CALLER.get())
+            )
         except NotFound:
             if node is None:
                 raise
             # The node is gone: a leader removed it, but failed before it could respond.
 
-    async def _ask(self, request: Wish) -> None:
+    async def _send_request(self, request: MembershipRequest) -> None:
         """Send a request to the current leader repeatedly until it is answered, and raise any error in the response.
 
         A leader that already has the request ignores the duplicate or repeats its response. A new leader resumes the
@@ -137,84 +141,84 @@ class Membership:
         """
         if not request.name.isprintable():
             raise UsageError("the name contains unprintable characters")
-        future: asyncio.Future[Granted] = asyncio.get_running_loop().create_future()
-        self._waiting[request.request] = future
+        future: asyncio.Future[MembershipResponse] = asyncio.get_running_loop().create_future()
+        self._responses[request.request_id] = future
         try:
             async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT):
                 while not future.done():
                     leader = self._peer.log.status().leader
                     if leader is not None:
-                        self._peer.mailbox.send(leader, request)
-                    await asyncio.wait([future], timeout=_MEMBERSHIP_RETRY)
+                        self._peer.bus.send(leader, request)
+                    await asyncio.wait([future], timeout=_RETRY_INTERVAL_SECONDS)
         except TimeoutError:
             status = self._peer.log.status()
             if not status.quorum.has_quorum:
                 raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status)) from None
             raise OutcomeUnknown(f"the leader did not respond within {limits.MEMBERSHIP_TIMEOUT:.0f} s") from None
         finally:
-            del self._waiting[request.request]
+            del self._responses[request.request_id]
         response = future.result()
         if response.code:
-            raise error_of_code(response.code, response.error, hint=response.hint or None)
+            raise error_from_code(response.code, response.error, hint=response.hint or None)
 
-    def _on_answer(self, sender: str, response: Granted) -> None:
-        future = self._waiting.get(response.request)
+    def _on_response(self, sender: str, response: MembershipResponse) -> None:
+        future = self._responses.get(response.request_id)
         if future is not None and not future.done():
             future.set_result(response)
 
     # ---- The leader
 
-    def _on_wish(self, sender: str, request: Wish) -> None:
-        if request.request in self._served:
-            response = self._served[request.request]
+    def _on_request(self, sender: str, request: MembershipRequest) -> None:
+        if request.request_id in self._response_cache:
+            response = self._response_cache[request.request_id]
             if response is not None:
-                self._peer.mailbox.send(sender, response)
+                self._peer.bus.send(sender, response)
             return
         try:
-            self._asked.put_nowait((sender, request))
+            self._incoming.put_nowait((sender, request))
         except asyncio.QueueFull:
             return  # The sender will repeat the request.
-        self._served[request.request] = None
-        while len(self._served) > _MAX_REMEMBERED_RESPONSES:
-            self._served.popitem(last=False)
+        self._response_cache[request.request_id] = None
+        while len(self._response_cache) > _MAX_REMEMBERED_RESPONSES:
+            self._response_cache.popitem(last=False)
 
     async def run(self) -> None:
         """Apply the requested changes one at a time, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._serve())
-            group.create_task(self._let_in())
+            group.create_task(self._add_joining_peers())
             group.create_task(self._finish_removals())
 
     async def _serve(self) -> None:
         while True:
-            sender, request = await self._asked.get()
+            sender, request = await self._incoming.get()
             status_before = self._peer.log.status()
-            response = Granted(request.request)
-            CALLER.set(known_caller(request.by))
+            response = MembershipResponse(request.request_id)
+            CALLER.set(parse_forwarded_caller(request.caller))
             try:
                 if not status_before.leader_ready:
                     raise NoQuorum("this peer is not the leader")
-                await self._do(request)
+                await self._apply(request)
             except RaftchaosError as error:
                 status_after = self._peer.log.status()
                 if not status_after.leader_ready or status_after.term != status_before.term:
                     # The error is not a leader's decision. The sender will ask the next leader, which resumes the
                     # change.
-                    self._served.pop(request.request, None)
+                    self._response_cache.pop(request.request_id, None)
                     continue
-                response = Granted(request.request, error.spec.code, error.message, str(error.hint))
-            self._served[request.request] = response
-            self._peer.mailbox.send(sender, response)
+                response = MembershipResponse(request.request_id, error.spec.code, error.message, str(error.hint))
+            self._response_cache[request.request_id] = response
+            self._peer.bus.send(sender, response)
 
-    async def _do(self, request: Wish) -> None:
-        if request.what == "promote":
+    async def _apply(self, request: MembershipRequest) -> None:
+        if request.action == "promote":
             await self._promote(request.name)
-        elif request.what == "remove":
+        elif request.action == "remove":
             await self._remove(request.name, request.directory)
         else:
             await self._admit(request)
 
-    async def _admit(self, request: Wish) -> None:
+    async def _admit(self, request: MembershipRequest) -> None:
         name = request.name
         address = request.raft_address
         members = _members(self._peer.log.status())
@@ -226,7 +230,7 @@ class Membership:
             )
         await self._peer.write(AdmitNode(name, request.directory, address, request.api_address, request.key))
         if name not in members:
-            self._joining[name] = _Newcomer(address, request.what == "observe")
+            self._joining[name] = _JoiningPeer(address, request.action == "observe")
             self._wake.set()
         elif request.key or _is_admin():  # A join token alone must not change the address of a member.
             self._peer.log.set_address(name, address)
@@ -235,17 +239,17 @@ class Membership:
         node = self._peer.state.nodes.get(name)
         status = self._peer.log.status()
         if node is None:
-            raise self._unknown(name)
+            raise self._unknown_node_error(name)
         if name in status.quorum.voters:
             return
         if name not in _members(status):
             raise Refused(
                 f"{name} is not a member yet", hint="wait until `raftchaos node list` shows it as an observer"
             )
-        async with self._turn:
-            await self._peer.log.add_voter(name, node.raft_address, timeout=_PROMOTION_TIMEOUT)
+        async with self._change_lock:
+            await self._peer.log.add_voter(name, node.raft_address, timeout=_PROMOTION_TIMEOUT_SECONDS)
 
-    def _unknown(self, name: str) -> NotFound:
+    def _unknown_node_error(self, name: str) -> NotFound:
         names = ", ".join(sorted(self._peer.state.nodes))
         return NotFound(f"there is no node {name!r}; the nodes are {names or 'none'}")
 
@@ -255,13 +259,13 @@ class Membership:
         status = self._peer.log.status()
         is_other_peer = node is not None and directory not in ("", node.directory)
         if is_other_peer or (node is None and name not in _members(status)):
-            raise self._unknown(name)
+            raise self._unknown_node_error(name)
         if name in status.quorum.voters:
             # Check before the registry changes, so that no removal stops halfway.
-            _check_rest(name, status.quorum)
+            _check_quorum_without(name, status.quorum)
         if self._adding is not None:
             self._adding.cancel()
-        async with self._turn:
+        async with self._change_lock:
             if node is not None:
                 await self._peer.write(RemoveNode(name, node.directory))
             self._joining.pop(name, None)
@@ -277,33 +281,33 @@ class Membership:
         loop = asyncio.get_running_loop()
         unregistered_since: dict[str, float] = {}
         while True:
-            await asyncio.sleep(_MEMBERSHIP_RETRY)
+            await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
             status = self._peer.log.status()
             nodes = self._peer.state.nodes
             unregistered = [name for name in _members(status) if name not in nodes] if status.leader_ready else []
             unregistered_since = {name: unregistered_since.get(name, loop.time()) for name in unregistered}
             for name in unregistered:
-                if loop.time() - unregistered_since[name] >= _REMOVAL_LEFT and len(_members(status)) > 1:
+                if loop.time() - unregistered_since[name] >= _ABANDONED_REMOVAL_SECONDS and len(_members(status)) > 1:
                     LOGGER.warning("%s is no longer a node, but still a member: finishing its removal", name)
                     with contextlib.suppress(RaftchaosError):  # The next iteration retries.
                         await self._remove(name, "")
 
-    async def _let_in(self) -> None:
+    async def _add_joining_peers(self) -> None:
         while True:
             if not self._joining:
                 self._wake.clear()
                 await self._wake.wait()
             name, joiner = self._joining.popitem(last=False)
-            async with self._turn:
+            async with self._change_lock:
                 if name in self._peer.state.nodes and self._peer.log.status().leader_ready:
-                    await self._add(name, joiner)
+                    await self._add_member(name, joiner)
 
-    async def _add(self, name: str, joiner: _Newcomer) -> None:
+    async def _add_member(self, name: str, joiner: _JoiningPeer) -> None:
         """Bring a peer up to date and add it as a voter, or as an observer if it asked or there are enough voters.
 
         If a removal interrupts this, the peer is queued again.
         """
-        as_observer = joiner.observes or len(self._peer.log.status().quorum.voters) >= limits.VOTERS
+        as_observer = joiner.observes or len(self._peer.log.status().quorum.voters) >= limits.MAX_VOTERS
         add_member = self._peer.log.add_observer if as_observer else self._peer.log.add_voter
         adding = asyncio.create_task(add_member(name, joiner.address, timeout=limits.MEMBERSHIP_TIMEOUT))
         self._adding = adding
@@ -325,7 +329,7 @@ def _members(status: ReplicaStatus) -> tuple[str, ...]:
     return (*status.quorum.voters, *status.observers)
 
 
-def _check_rest(name: str, quorum: Quorum) -> None:
+def _check_quorum_without(name: str, quorum: Quorum) -> None:
     """Raise `Refused` if the remaining voters would have no quorum without this one."""
     remaining = [voter for voter in quorum.voters if voter != name]
     if not remaining:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.state import ClusterState
 
 
-def wake_for(peer: ThisPeer, select: Callable[[ClusterState], object]) -> asyncio.Event:
+def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> asyncio.Event:
     """Return an event that is set when the selected part of the state, the term, or the replica's status changes.
 
     The applied term matters because a new leader may act only once its term has been applied.
@@ -32,7 +32,7 @@ def wake_for(peer: ThisPeer, select: Callable[[ClusterState], object]) -> asynci
     return wake
 
 
-async def woken(event: asyncio.Event, seconds: float | None) -> None:
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
     """Wait until the event is set. If `seconds` pass first, set it.
 
     A peer does this many times per second, and it is much cheaper than `asyncio.timeout`, which cancels the task.

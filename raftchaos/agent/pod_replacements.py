@@ -7,16 +7,16 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.agent.pauses import wake_for
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.pauses import watch_state
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import ReplacePods
 from raftchaos.core.progress import Progress
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.statuses import TaskStatus
 
-_AGAIN: Final = 1.0  # Limits the rate of requests to Kubernetes.
-_PATIENCE: Final = 60.0
+_MIN_LOOKUP_INTERVAL_SECONDS: Final = 1.0  # Limits the rate of requests to Kubernetes.
+_REPLACEMENT_TIMEOUT_SECONDS: Final = 60.0
 """The time that Kubernetes gets to restore the number of pods.
 
 After that, the task continues with the pods that exist. If there are none, its next run fails with that reason.
@@ -25,12 +25,12 @@ After that, the task continues with the pods that exist. If there are none, its 
 LOGGER = logging.getLogger(__name__)
 
 
-class PodReplacements:
+class PodReplacementFinder:
     """Proposes new target pods for tasks for which the planner is waiting. It acts only on the leader."""
 
     def __init__(
         self,
-        peer: ThisPeer,
+        peer: PeerContext,
         *,
         acting: Callable[[], bool],
         resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
@@ -38,44 +38,44 @@ class PodReplacements:
         """Create the finder. `acting` returns whether this peer leads, and `resolve_pods` looks up target pods."""
         self._peer = peer
         self._acting = acting
-        self._complete = resolve_pods
-        self._wake = wake_for(peer, lambda state: state.runs)  # Only the end of a run can require a lookup.
+        self._resolve_pods = resolve_pods
+        self._wake = watch_state(peer, lambda state: state.runs)  # Only the end of a run can require a lookup.
 
     async def run(self) -> None:
         """Look for replacement pods until cancelled."""
         while True:
             self._wake.clear()
             term = self._peer.state.term  # Read before the lookup, during which the leader may change.
-            waiting_tasks = self._seeking() if self._acting() else []
+            waiting_tasks = self._tasks_needing_pods() if self._acting() else []
             for progress in waiting_tasks:
-                await self._find(term, progress)
+                await self._replace_pods(term, progress)
             if waiting_tasks:
-                await asyncio.sleep(_AGAIN)
+                await asyncio.sleep(_MIN_LOOKUP_INTERVAL_SECONDS)
             else:
                 await self._wake.wait()
 
-    def _seeking(self) -> list[Progress]:
+    def _tasks_needing_pods(self) -> list[Progress]:
         state = self._peer.state
         running = [task for _, task in sorted(state.tasks.items()) if task.status is TaskStatus.RUNNING]
-        progresses = (Progress(task, state.runs_of(task.id)) for task in running if task.orchestration.in_pods)
-        return [progress for progress in progresses if progress.seeks_pods]
+        progresses = (Progress(task, state.runs_of(task.id)) for task in running if task.orchestration.targets_pods)
+        return [progress for progress in progresses if progress.needs_pod_lookup]
 
-    async def _find(self, term: int, progress: Progress) -> None:
+    async def _replace_pods(self, term: int, progress: Progress) -> None:
         task = progress.task
         steps = progress.task.orchestration.steps
-        waited_seconds = self._peer.clock.wall() - progress.off_ms / 1000
+        waited_seconds = self._peer.clock.wall() - progress.last_ended_ms / 1000
         pods = [step.pods for step in steps]
         try:
-            pods = [step.pods for step in (await self._complete(task.orchestration)).steps]
+            pods = [step.pods for step in (await self._resolve_pods(task.orchestration)).steps]
         except RaftchaosError as error:
-            if waited_seconds < _PATIENCE:
+            if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS:
                 return
             LOGGER.warning("found no replacement for the pods of task=%s: %s", task.id, error.message)
-        upcoming = progress.coming
+        upcoming = progress.for_next_runs
         short_steps = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
-        if waited_seconds < _PATIENCE and not all(map(upcoming.is_over, short_steps)):
+        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(map(upcoming.is_over, short_steps)):
             return
         try:
-            await self._peer.write(ReplacePods(term, task.id, pods, progress.off_ms))
+            await self._peer.write(ReplacePods(term, task.id, pods, progress.last_ended_ms))
         except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the pods of task=%s could not be replaced: %s", task.id, error)

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from raftchaos import limits
-from raftchaos.agent.records import OVER, LocalRun, Phase
+from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 from raftchaos.core import reasons
-from raftchaos.core.counting import types_of
+from raftchaos.core.counting import fault_keys
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import ANY_NODE, Effect, Run, RunId, RunStatus
@@ -25,7 +25,7 @@ Effects = tuple[Effect, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class RequestRun:
     """Ask the cluster to grant a run to this node."""
 
     run: RunId
@@ -71,7 +71,7 @@ class Forget:
     run: RunId
 
 
-Action = Ask | Start | ReportActive | Revert | ReportFinished | Forget
+Action = RequestRun | Start | ReportActive | Revert | ReportFinished | Forget
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,7 @@ class View:
     now: float
     """The current time in boot seconds."""
     lease_epoch: int
-    lease_left: float
+    lease_seconds_left: float
     """The remaining time of the lease. It is zero or negative if there is no lease."""
     replayed: bool
     """Whether the log that existed at startup has been applied. Until then, `state` is outdated."""
@@ -98,22 +98,22 @@ class View:
     """Whether a local halt is in force."""
     stopping: bool = False
     """Whether the peer is shutting down."""
-    local: Mapping[RunId, LocalRun] = field(default_factory=dict)
+    local_runs: Mapping[RunId, LocalRun] = field(default_factory=dict)
     reverted: Mapping[str, Effects] = field(default_factory=dict)
     """The runs that the undo journal marks as reverted, with their effects."""
-    happened: Mapping[str, bool] = field(default_factory=dict)
+    one_shot_injected: Mapping[str, bool] = field(default_factory=dict)
     """The one-shot runs that were certainly (True) or possibly (False) injected."""
-    troubles: Mapping[str, str] = field(default_factory=dict)
+    ended_early: Mapping[str, str] = field(default_factory=dict)
     """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
     unfinished: frozenset[str] = frozenset()
     """The runs that have an open record in the undo journal."""
-    grants: Mapping[RunId, int] = field(default_factory=dict)
+    grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
     """The lease epoch in which each grant was first seen, or `EXPIRED_EPOCH` if that lease is not running."""
-    offered: Mapping[RunId, float] = field(default_factory=dict)
+    offered_at: Mapping[RunId, float] = field(default_factory=dict)
     """The time at which each offered run was first seen."""
 
     @property
-    def halting(self) -> bool:
+    def is_halting(self) -> bool:
         """Whether all faults must be reverted."""
         return self.halted or self.stopping or (self.replayed and self.state.halted)
 
@@ -124,9 +124,9 @@ class View:
         return str(InterruptReason.HALT if halted else InterruptReason.RESTART)
 
     @property
-    def leased(self) -> bool:
+    def has_lease(self) -> bool:
         """Whether the node holds a lease."""
-        return self.lease_left > 0
+        return self.lease_seconds_left > 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,20 +134,20 @@ class Decision:
     """The actions to take, and the values to carry over into the next `View`."""
 
     actions: tuple[Action, ...]
-    grants: dict[RunId, int]
-    offered: dict[RunId, float]
+    grant_epochs: dict[RunId, int]
+    offered_at: dict[RunId, float]
 
 
 def reconcile(view: View) -> Decision:
     """Return the actions to take now. For each run, at most one of them injects or reverts faults."""
-    grant_epochs = _grants(view)
-    offered_at = _offered(view)
+    grant_epochs = _grant_epochs(view)
+    offered_at = _offer_times(view)
     actions: list[Action] = []
-    for run_id in sorted(view.local):
-        actions.extend(_local(view, view.local[run_id]))
+    for run_id in sorted(view.local_runs):
+        actions.extend(_reconcile_local(view, view.local_runs[run_id]))
     if view.replayed:
         for run_id in sorted(view.state.runs):
-            actions.extend(_wanted(view, view.state.runs[run_id], grant_epochs, offered_at))
+            actions.extend(_reconcile_desired(view, view.state.runs[run_id], grant_epochs, offered_at))
     return Decision(tuple(actions), grant_epochs, offered_at)
 
 
@@ -157,79 +157,89 @@ def offer_delay(node: str, run: RunId) -> float:
     This jitter is a hash of the node and the run, so that nodes do not all ask at once and the first one varies.
     """
     digest = hashlib.sha256(f"{node}|{run}".encode()).digest()
-    return int.from_bytes(digest[:4], "big") / 2**32 * limits.OFFER_DELAY
+    return int.from_bytes(digest[:4], "big") / 2**32 * limits.MAX_OFFER_JITTER
 
 
 # ---- Runs that exist on this node
 
 
-def _local(view: View, local: LocalRun) -> Iterator[Action]:
+def _reconcile_local(view: View, local: LocalRun) -> Iterator[Action]:
     desired = view.state.runs.get(local.id) if view.replayed else None
-    if local.phase is Phase.ON:
-        if local.once:
-            yield from _while_away(view, local, desired)
+    if local.phase is LocalRunPhase.ON:
+        if local.irreversible:
+            yield from _reconcile_irreversible(view, local, desired)
         else:
-            yield from _while_on(view, local, desired)
+            yield from _reconcile_active(view, local, desired)
     elif (
-        local.phase is Phase.REVERTING and local.stuck and _mine(view, desired) and desired is not None and desired.live
+        local.phase is LocalRunPhase.REVERTING
+        and local.stuck
+        and _is_own_run(view, desired)
+        and desired is not None
+        and desired.live
     ):
         yield ReportFinished(local.id, RunStatus.REVERT_FAILED, local.problem, local.effects)
-    elif local.phase is Phase.OFF and view.replayed:
-        yield from _when_off(view, local, desired)
+    elif local.phase is LocalRunPhase.OFF and view.replayed:
+        yield from _reconcile_reverted(view, local, desired)
 
 
-def _while_on(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
-    if view.halting:
+def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
+    if view.is_halting:
         yield Revert(local.id, RunStatus.INTERRUPTED, view.halt_reason)
-    elif str(local.id) in view.reverted or not view.leased or local.lease != view.lease_epoch:
+    elif str(local.id) in view.reverted or not view.has_lease or local.lease_epoch != view.lease_epoch:
         # If the undo journal marks the run as reverted, the reaper saw the lease expire and reverted it.
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif not view.replayed:
         return
-    elif desired is None or not desired.live or not _mine(view, desired):
+    elif desired is None or not desired.live or not _is_own_run(view, desired):
         reason = desired.reason if desired is not None and desired.reason else str(InterruptReason.NODE_FAILED)
         yield Revert(local.id, RunStatus.INTERRUPTED, reason)
     elif desired.status is RunStatus.REVERTING:
         yield Revert(local.id, RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL))
-    elif str(local.id) in view.troubles:
-        cause = view.troubles[str(local.id)]
+    elif str(local.id) in view.ended_early:
+        cause = view.ended_early[str(local.id)]
         yield Revert(local.id, RunStatus.INTERRUPTED if cause == reasons.REPLACED else RunStatus.FAILED, cause)
-    elif view.now - local.started >= local.duration:
+    elif view.now - local.started_at >= local.duration_seconds:
         yield Revert(local.id, RunStatus.SUCCEEDED)
     elif desired.status is RunStatus.GRANTED:
         yield ReportActive(local.id)
 
 
-def _while_away(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
+def _reconcile_irreversible(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     """Yield the actions for an active run whose faults cannot be reverted.
 
     Such a run is never repeated, so it counts as done even if it ends early. It is interrupted only by a shutdown,
     after which the peer can no longer watch its targets.
     """
     is_desired = (
-        desired is not None and desired.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _mine(view, desired)
+        desired is not None and desired.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _is_own_run(view, desired)
     )
     if view.stopping:
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART))
     elif (
-        view.halting
+        view.is_halting
         or (view.replayed and not is_desired)
-        or str(local.id) in view.troubles
-        or view.now - local.started >= local.duration
+        or str(local.id) in view.ended_early
+        or view.now - local.started_at >= local.duration_seconds
     ):
         yield Revert(local.id, RunStatus.DONE)
     elif desired is not None and desired.status is RunStatus.GRANTED:
         yield ReportActive(local.id)
 
 
-def _when_off(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
+def _reconcile_reverted(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     assert local.status is not None
     report = ReportFinished(local.id, local.status, local.reason, local.effects)
-    if desired is not None and desired.live and _mine(view, desired):
+    if desired is not None and desired.live and _is_own_run(view, desired):
         yield report
     elif local.id in view.state.unreverted:
         yield report  # The revert was reported as failed, and has now succeeded.
-    elif desired is not None and desired.node == view.node and not desired.effects and local.effects and not local.told:
+    elif (
+        desired is not None
+        and desired.node == view.node
+        and not desired.effects
+        and local.effects
+        and not local.end_reported
+    ):
         yield report  # The cluster ended the run by itself, and still lacks its effects.
     else:
         yield Forget(local.id)
@@ -238,54 +248,59 @@ def _when_off(view: View, local: LocalRun, desired: Run | None) -> Iterator[Acti
 # ---- Runs in the replicated state
 
 
-def _wanted(
+def _reconcile_desired(
     view: View, run: Run, grant_epochs: Mapping[RunId, int], offered_at: Mapping[RunId, float]
 ) -> Iterator[Action]:
     if run.status is RunStatus.PLANNED:
-        if _may_ask(view, run, offered_at):
-            yield Ask(run.id)
-    elif run.live and run.node == view.node and run.id not in view.local:
-        yield from _without_record(view, run, grant_epochs)
+        if _may_request(view, run, offered_at):
+            yield RequestRun(run.id)
+    elif run.live and run.node == view.node and run.id not in view.local_runs:
+        yield from _reconcile_untracked(view, run, grant_epochs)
 
 
-def _without_record(view: View, run: Run, grant_epochs: Mapping[RunId, int]) -> Iterator[Action]:
+def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]) -> Iterator[Action]:
     """Yield the actions for a live run that is assigned to this node but has no `LocalRun`."""
     run_id = str(run.id)
     if not view.clean or run_id in view.unfinished:
         return
     effects = view.reverted.get(run_id, ())
-    if run_id in view.happened:
-        injected = view.happened[run_id]
+    if run_id in view.one_shot_injected:
+        injected = view.one_shot_injected[run_id]
         status = RunStatus.DONE if injected else RunStatus.FAILED
         yield ReportFinished(run.id, status, "" if injected else reasons.MAY_HAVE_HAPPENED, effects)
     elif run.incarnation != view.incarnation:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART), effects)
     elif run.status is not RunStatus.GRANTED or run_id in view.reverted:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, run.reason or str(InterruptReason.LEASE), effects)
-    elif view.halting:
+    elif view.is_halting:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, view.halt_reason)
-    elif grant_epochs.get(run.id, OVER) == OVER:
+    elif grant_epochs.get(run.id, EXPIRED_EPOCH) == EXPIRED_EPOCH:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
-    elif view.registered is not None and view.ready and view.lease_left > limits.START_MARGIN and _free(view, run):
+    elif (
+        view.registered is not None
+        and view.ready
+        and view.lease_seconds_left > limits.MIN_LEASE_TO_INJECT
+        and _are_targets_free(view, run)
+    ):
         yield Start(run.id)
 
 
-def _may_ask(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:
-    if view.registered is None or not view.registered.schedulable or view.halting:
+def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:
+    if view.registered is None or not view.registered.schedulable or view.is_halting:
         return False
-    if not (view.clean and view.ready) or view.lease_left <= limits.START_MARGIN:
+    if not (view.clean and view.ready) or view.lease_seconds_left <= limits.MIN_LEASE_TO_INJECT:
         return False
     task = view.state.tasks.get(run.id.task)
     if task is None or task.status is not TaskStatus.RUNNING or view.node not in task.targets:
         return False
     if run.node == view.node:
         return True
-    if run.node != ANY_NODE or _takes_part(view, run):
+    if run.node != ANY_NODE or _has_run_of_step(view, run):
         return False
     return view.now >= offered_at[run.id] + offer_delay(view.node, run.id)
 
 
-def _takes_part(view: View, offer: Run) -> bool:
+def _has_run_of_step(view: View, offer: Run) -> bool:
     """Return whether this node has, or has completed, a run of the offered step. Each needs a different node."""
     step_key = offer.id[:3]
     return any(
@@ -296,42 +311,42 @@ def _takes_part(view: View, offer: Run) -> bool:
     )
 
 
-def _free(view: View, run: Run) -> bool:
+def _are_targets_free(view: View, run: Run) -> bool:
     """Return whether the run's targets are free of possibly active faults with the same type and matcher."""
-    fault_types = types_of(view.state, run)
+    fault_types = fault_keys(view.state, run)
     busy_targets = {
         target
-        for local in view.local.values()
-        if local.present and not fault_types.isdisjoint(local.types)
+        for local in view.local_runs.values()
+        if local.may_be_active and not fault_types.isdisjoint(local.fault_types)
         for target in local.targets
     }
     return busy_targets.isdisjoint(run.targets)
 
 
-def _mine(view: View, run: Run | None) -> bool:
+def _is_own_run(view: View, run: Run | None) -> bool:
     return run is not None and (run.node, run.incarnation) == (view.node, view.incarnation)
 
 
 # ---- Values that carry over to the next view
 
 
-def _grants(view: View) -> dict[RunId, int]:
+def _grant_epochs(view: View) -> dict[RunId, int]:
     """Return the lease epoch of each grant. A grant expires for good with the lease under which it was first seen."""
     if not view.replayed:
-        return dict(view.grants)
-    epoch = view.lease_epoch if view.leased and not view.halting else OVER
+        return dict(view.grant_epochs)
+    epoch = view.lease_epoch if view.has_lease and not view.is_halting else EXPIRED_EPOCH
     return {
-        run_id: epoch if view.grants.get(run_id, epoch) == epoch else OVER
+        run_id: epoch if view.grant_epochs.get(run_id, epoch) == epoch else EXPIRED_EPOCH
         for run_id, run in view.state.runs.items()
-        if run.status is RunStatus.GRANTED and _mine(view, run)
+        if run.status is RunStatus.GRANTED and _is_own_run(view, run)
     }
 
 
-def _offered(view: View) -> dict[RunId, float]:
+def _offer_times(view: View) -> dict[RunId, float]:
     if not view.replayed:
         return {}
     return {
-        run_id: view.offered.get(run_id, view.now)
+        run_id: view.offered_at.get(run_id, view.now)
         for run_id, run in view.state.runs.items()
         if run.status is RunStatus.PLANNED and run.node == ANY_NODE
     }

@@ -10,11 +10,11 @@ from enum import StrEnum
 
 from raftchaos.model.runs import Effect, RunId, RunStatus
 
-OVER = -1
+EXPIRED_EPOCH = -1
 """The lease epoch of a grant that may no longer be injected."""
 
 
-class Phase(StrEnum):
+class LocalRunPhase(StrEnum):
     """The stage of a run's life cycle on this node."""
 
     STARTING = "starting"
@@ -31,13 +31,13 @@ class LocalRun:
 
     id: RunId
     targets: tuple[str, ...]
-    types: frozenset[str]
-    duration: float
+    fault_types: frozenset[str]
+    duration_seconds: float
     """The time for which the faults should stay active."""
-    lease: int
+    lease_epoch: int
     """The epoch of the lease under which the run started. The run must not outlive that lease."""
-    phase: Phase = Phase.STARTING
-    started: float = 0.0
+    phase: LocalRunPhase = LocalRunPhase.STARTING
+    started_at: float = 0.0
     """The time, in boot seconds, at which all faults had been injected."""
     status: RunStatus | None = None
     """The final status, which is set when reverting begins."""
@@ -47,15 +47,15 @@ class LocalRun:
     """Whether reverting has kept failing for `limits.REVERT_GIVE_UP` seconds. It is still being retried."""
     problem: str = ""
     """The error of the latest failed attempt to revert."""
-    told: bool = False
+    end_reported: bool = False
     """Whether the cluster has answered the final report, which supplies the effects of a run that it ended itself."""
-    once: bool = False
+    irreversible: bool = False
     """Whether the faults act once and leave nothing to revert.
 
     Such a run needs no lease, and lasts until its targets serve again.
     """
 
     @property
-    def present(self) -> bool:
+    def may_be_active(self) -> bool:
         """Whether any of the run's faults is, or may be, active."""
-        return self.phase is not Phase.OFF
+        return self.phase is not LocalRunPhase.OFF

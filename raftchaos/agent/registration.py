@@ -10,13 +10,13 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.called_proxies import CalledProxies
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.called_proxies import ProxyUsageTracker
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import Command, RegisterNode, UpdateProxies, encode
 from raftchaos.core.services import raise_for_result
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
 
-_REGISTER_RETRY: Final = 0.3  # About the duration of an election.
+_RETRY_INTERVAL_SECONDS: Final = 0.3  # About the duration of an election.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -24,7 +24,7 @@ LOGGER = logging.getLogger(__name__)
 class Registration:
     """The registration of one incarnation, that is, one start of the peer."""
 
-    def __init__(self, peer: ThisPeer, *, describe: Callable[[], RegisterNode], clean: Callable[[], bool]) -> None:
+    def __init__(self, peer: PeerContext, *, describe: Callable[[], RegisterNode], clean: Callable[[], bool]) -> None:
         """Prepare the registration.
 
         Args:
@@ -36,12 +36,12 @@ class Registration:
         """
         self._peer = peer
         self._describe = describe
-        self._clean = clean
+        self._is_clean = clean
         self._registered = asyncio.Event()
-        self._led = asyncio.Event()
-        self._look = asyncio.Event()
-        self.called = CalledProxies(self._look.set)
-        peer.log.on_change(self._led.set)
+        self._status_changed = asyncio.Event()
+        self._proxies_dirty = asyncio.Event()
+        self.proxy_usage = ProxyUsageTracker(self._proxies_dirty.set)
+        peer.log.on_change(self._status_changed.set)
 
     @property
     def registered(self) -> bool:
@@ -54,7 +54,7 @@ class Registration:
 
     def proxies_changed(self) -> None:
         """Schedule an update of the registry, in case the node's proxies have changed."""
-        self._look.set()
+        self._proxies_dirty.set()
 
     async def run(self) -> None:
         """Register the node, then publish every change to its proxies, until cancelled.
@@ -63,14 +63,14 @@ class Registration:
             Conflict: If the node's name belongs to another data directory.
             Refused: If the registry is full.
         """
-        while not self._clean():  # noqa: ASYNC110 - no event signals the exit of the previous reaper
-            await asyncio.sleep(limits.CLEAN_POLL)
+        while not self._is_clean():  # noqa: ASYNC110 - no event signals the exit of the previous reaper
+            await asyncio.sleep(limits.OLD_REAPER_POLL_INTERVAL)
         node = self._describe()
         raise_for_result(await self._propose(node))
         self._registered.set()
         published = UpdateProxies(node.name, node.incarnation, node.proxies)
         while True:
-            update = replace(published, proxies=self._describe().proxies, called=self.called.names)
+            update = replace(published, proxies=self._describe().proxies, called=self.proxy_usage.names)
             if update != published:
                 result = await self._propose(update)
                 if not result.get("ok"):  # The node has been removed, so its proxies no longer matter.
@@ -79,8 +79,8 @@ class Registration:
                     )
                 published = update
                 continue
-            await self._look.wait()
-            self._look.clear()
+            await self._proxies_dirty.wait()
+            self._proxies_dirty.clear()
 
     async def _propose(self, command: Command) -> Mapping[str, Any]:
         """Propose a command until it is answered, and return the result.
@@ -91,14 +91,14 @@ class Registration:
         request_id = self._peer.request_ids.next()
         encoded = encode(command)
         while True:
-            await self._until_led()
+            await self._wait_for_leader()
             try:
                 return (await self._peer.log.propose(request_id, encoded)).result
             except (NoQuorum, Busy, OutcomeUnknown) as error:
                 LOGGER.debug("the command %s has no response yet: %s", command.kind, error)
-                await asyncio.sleep(_REGISTER_RETRY)
+                await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
 
-    async def _until_led(self) -> None:
+    async def _wait_for_leader(self) -> None:
         while self._peer.log.status().leader is None:
-            self._led.clear()
-            await self._led.wait()
+            self._status_changed.clear()
+            await self._status_changed.wait()

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import Command, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
 from raftchaos.model.runs import RunId
@@ -16,48 +16,50 @@ log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class _Pace:
+class _ProposalState:
     """The state of one kind of proposal about one run."""
 
-    due: float = 0.0
-    busy: bool = False
+    due_at: float = 0.0
+    in_flight: bool = False
     unanswered: dict[bytes, str] = field(default_factory=dict)
     """The request IDs of proposals with an unknown outcome. A retry reuses its ID, so it is applied only once."""
 
 
-class RunStatuses:
+class RunReporter:
     """Proposes commands about runs: one of each kind per run at a time, with a minimum interval between them."""
 
-    def __init__(self, peer: ThisPeer) -> None:
+    def __init__(self, peer: PeerContext) -> None:
         self._peer = peer
-        self._paces: dict[tuple[RunId, str], _Pace] = {}
-        self._speaking = 0
+        self._proposals: dict[tuple[RunId, str], _ProposalState] = {}
+        self._in_flight_count = 0
 
-    def due(self, run: RunId, kind: type[Command]) -> bool:
+    def is_due(self, run: RunId, kind: type[Command]) -> bool:
         """Return whether a command of this kind about the run may be proposed now."""
-        proposal = self._paces.get((run, kind.kind))
-        has_capacity = self._speaking < limits.RUN_ACTIONS
-        return has_capacity and (proposal is None or (not proposal.busy and self._peer.clock.boot() >= proposal.due))
+        proposal = self._proposals.get((run, kind.kind))
+        has_capacity = self._in_flight_count < limits.MAX_RUN_ACTIONS
+        return has_capacity and (
+            proposal is None or (not proposal.in_flight and self._peer.clock.boot() >= proposal.due_at)
+        )
 
     def begin(self, run: RunId, kind: type[Command]) -> None:
         """Mark a proposal as in flight, which blocks others of its kind until `end` is called."""
-        self._paces.setdefault((run, kind.kind), _Pace()).busy = True
-        self._speaking += 1
+        self._proposals.setdefault((run, kind.kind), _ProposalState()).in_flight = True
+        self._in_flight_count += 1
 
     def end(self, run: RunId, kind: type[Command], interval: float) -> None:
         """Mark a proposal as finished or abandoned, and allow the next one after `interval` seconds."""
-        proposal = self._paces[(run, kind.kind)]
-        proposal.busy = False
-        proposal.due = self._peer.clock.boot() + interval
-        self._speaking -= 1
+        proposal = self._proposals[(run, kind.kind)]
+        proposal.in_flight = False
+        proposal.due_at = self._peer.clock.boot() + interval
+        self._in_flight_count -= 1
 
-    async def say(self, run: RunId, command: Command, interval: float) -> dict[str, Any] | None:
+    async def propose(self, run: RunId, command: Command, interval: float) -> dict[str, Any] | None:
         """Propose a command once, after `begin`, and allow the next attempt after `interval` seconds.
 
         Returns:
             The cluster's result, or None if there was no answer.
         """
-        proposal = self._paces[(run, command.kind)]
+        proposal = self._proposals[(run, command.kind)]
         encoded = encode(command)
         request_id = proposal.unanswered.get(encoded) or self._peer.request_ids.next()
         try:
@@ -78,5 +80,5 @@ class RunStatuses:
 
     def keep_only(self, runs: set[RunId]) -> None:
         """Forget all other runs, except for proposals that are in flight."""
-        for key in [key for key, proposal in self._paces.items() if key[0] not in runs and not proposal.busy]:
-            del self._paces[key]
+        for key in [key for key, proposal in self._proposals.items() if key[0] not in runs and not proposal.in_flight]:
+            del self._proposals[key]

@@ -6,17 +6,17 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.agent.pauses import wake_for, woken
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.pauses import wait_for_event, watch_state
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import FireSchedule
-from raftchaos.core.log_clock import STEP
+from raftchaos.core.log_clock import MAX_DRIFT_SECONDS
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.schedules import Schedule, When
-from raftchaos.model.timetable import following, latest
+from raftchaos.model.schedules import Schedule, ScheduleTiming
+from raftchaos.model.timetable import latest_due_ms, next_due_ms
 
-_LOOK: Final = 1.0
-_REST: Final = 60.0  # Bounded because the wall clock may be changed.
+_MIN_SLEEP_SECONDS: Final = 1.0
+_MAX_SLEEP_SECONDS: Final = 60.0  # Bounded because the wall clock may be changed.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -26,7 +26,7 @@ class Scheduler:
 
     def __init__(
         self,
-        peer: ThisPeer,
+        peer: PeerContext,
         *,
         acting: Callable[[], bool],
         resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
@@ -34,10 +34,10 @@ class Scheduler:
         """Create the scheduler. `acting` returns whether this peer leads, and `resolve_pods` looks up target pods."""
         self._peer = peer
         self._acting = acting
-        self._complete = resolve_pods
-        self._unread: dict[str, When] = {}  # By schedule name, to log each problem only once.
-        self._waiting: dict[str, int] = {}  # The due time, by schedule name, for the same purpose.
-        self._wake = wake_for(peer, lambda state: state.schedules)
+        self._resolve_pods = resolve_pods
+        self._logged_unreadable: dict[str, ScheduleTiming] = {}  # By schedule name, to log each problem only once.
+        self._logged_pod_failures: dict[str, int] = {}  # The due time, by schedule name, for the same purpose.
+        self._wake = watch_state(peer, lambda state: state.schedules)
 
     async def run(self) -> None:
         """Fire due schedules until cancelled."""
@@ -46,12 +46,14 @@ class Scheduler:
             active = [schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended]
             if self._acting():
                 for schedule in active:
-                    if _too_early(schedule, now_ms) or 0 < schedule.next_ms <= now_ms:
+                    if _was_planned_in_future(schedule, now_ms) or 0 < schedule.next_ms <= now_ms:
                         await self._fire(schedule)
             delays_ms = (schedule.next_ms - self._now_ms() for schedule in active if schedule.next_ms)
-            delay_seconds = min(delays_ms, default=_REST * 1000) / 1000
-            timeout = min(max(delay_seconds, _LOOK), _REST) if active and self._acting() else None
-            await woken(self._wake, timeout)
+            delay_seconds = min(delays_ms, default=_MAX_SLEEP_SECONDS * 1000) / 1000
+            timeout = (
+                min(max(delay_seconds, _MIN_SLEEP_SECONDS), _MAX_SLEEP_SECONDS) if active and self._acting() else None
+            )
+            await wait_for_event(self._wake, timeout)
             self._wake.clear()
 
     def _now_ms(self) -> int:
@@ -62,17 +64,17 @@ class Scheduler:
         name = schedule.name
         deadline_seconds = schedule.starting_deadline_seconds
         try:
-            next_ms = _next(schedule, now_ms)
-            if _too_early(schedule, now_ms):
+            next_ms = _next_firing_ms(schedule, now_ms)
+            if _was_planned_in_future(schedule, now_ms):
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms))
                 return
-            last_due_ms = latest(schedule.when, schedule.next_ms, now_ms)
+            last_due_ms = latest_due_ms(schedule.when, schedule.next_ms, now_ms)
         # Only the peer that accepted the schedule may know its time zone or syntax.
         except (ValueError, KeyError) as error:
-            if self._unread.get(name) != schedule.when:
+            if self._logged_unreadable.get(name) != schedule.when:
                 message = "this peer cannot compute when the schedule %s is due (%s); it waits for another leader"
                 LOGGER.error(message, name, error)
-            self._unread[name] = schedule.when
+            self._logged_unreadable[name] = schedule.when
             return
         late_seconds = (now_ms - last_due_ms) / 1000
         skip_reason = (
@@ -81,11 +83,11 @@ class Scheduler:
         orchestration = None
         try:
             if not skip_reason:
-                orchestration = await self._complete(schedule.orchestration)
+                orchestration = await self._resolve_pods(schedule.orchestration)
         except ApiServerFailed as error:  # The API server may be restarting, so retry until the deadline.
-            if self._waiting.get(name) != schedule.next_ms:
+            if self._logged_pod_failures.get(name) != schedule.next_ms:
                 LOGGER.warning("the schedule %s is due and waits for its pods: %s", name, error.message)
-            self._waiting[name] = schedule.next_ms
+            self._logged_pod_failures[name] = schedule.next_ms
             return
         except RaftchaosError as error:
             skip_reason = error.message
@@ -100,15 +102,15 @@ class Scheduler:
             LOGGER.warning("the schedule %s is due and could not start: %s", command.name, error.message)
 
 
-def _too_early(schedule: Schedule, now_ms: int) -> bool:
+def _was_planned_in_future(schedule: Schedule, now_ms: int) -> bool:
     """Return whether a clock that was ahead computed the next firing, and may thus have skipped earlier ones."""
-    return schedule.planned_ms > now_ms + STEP * 1000
+    return schedule.planned_ms > now_ms + MAX_DRIFT_SECONDS * 1000
 
 
-def _next(schedule: Schedule, now_ms: int) -> int:
+def _next_firing_ms(schedule: Schedule, now_ms: int) -> int:
     """Return the next firing time that has not started a task yet. The clock may have been set back past one."""
     started = {firing.at_ms for firing in schedule.firings if firing.task}
-    firing_ms = following(schedule.when, now_ms, schedule.name)
+    firing_ms = next_due_ms(schedule.when, now_ms, schedule.name)
     while firing_ms in started:
-        firing_ms = following(schedule.when, firing_ms, schedule.name)
+        firing_ms = next_due_ms(schedule.when, firing_ms, schedule.name)
     return firing_ms

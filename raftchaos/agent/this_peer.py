@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from raftchaos.agent.mailbox import Mailbox
+from raftchaos.agent.mailbox import MessageBus
 from raftchaos.core.callers import CALLER
 from raftchaos.core.commands import Command, encode
-from raftchaos.core.interfaces import Outcome, ReplicatedLog
+from raftchaos.core.interfaces import ProposalResult, ReplicatedLog
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.measures.meter import Meter
-from raftchaos.core.request_ids import RequestIds
+from raftchaos.core.request_ids import RequestIdGenerator
 from raftchaos.core.services import raise_for_result
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node
 
 
-class ThisPeer:
+class PeerContext:
     """The identity, replicated log and state, clock and message bus of one start of a peer."""
 
     def __init__(
@@ -37,8 +37,8 @@ class ThisPeer:
         self.machine = machine
         self.clock = clock
         self.meter = meter or Meter()
-        self.mailbox = Mailbox(log)
-        self.request_ids = RequestIds(name, incarnation)
+        self.bus = MessageBus(log)
+        self.request_ids = RequestIdGenerator(name, incarnation)
 
     @property
     def state(self) -> ClusterState:
@@ -52,11 +52,11 @@ class ThisPeer:
         is_current = node is not None and (node.incarnation, node.directory) == (self.incarnation, self.directory)
         return node if is_current else None
 
-    async def propose(self, command: Command, request_id: str = "") -> Outcome:
+    async def propose(self, command: Command, request_id: str = "") -> ProposalResult:
         """Propose a command on behalf of the current caller. Raises `NoQuorum`, `Busy` or `OutcomeUnknown`."""
         return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
 
-    async def write(self, command: Command, request_id: str = "") -> Outcome:
+    async def write(self, command: Command, request_id: str = "") -> ProposalResult:
         """Propose a command like `propose`, but also raise the cluster's error if it rejects the command."""
         outcome = await self.propose(command, request_id)
         raise_for_result(outcome.result)

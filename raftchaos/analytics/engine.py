@@ -16,17 +16,24 @@ from raftchaos.analytics.forecasts.model_cache import CachedModel
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast, to_insight, with_outcome
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS
-from raftchaos.analytics.recording.events import LATEST
+from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.analytics.recording.metrics import bounds
-from raftchaos.analytics.relations.calm import Span, calm_since, troubled, without
+from raftchaos.analytics.recording.metrics import value_bounds
+from raftchaos.analytics.relations.calm import TimeRange, baseline_start, find_disturbances, mask_disturbances
 from raftchaos.analytics.relations.groups import ControlGroups
 from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.analytics.watching import FULL, Watching
-from raftchaos.core.foretold import FAILURES, FORETOLD, GAPS, MODEL, TOO_FEW, LatestComponents
-from raftchaos.core.measures.health import score
+from raftchaos.analytics.watching import RESOURCE_LIMITS, IncidentDetector
+from raftchaos.core.foretold import (
+    FORECAST_FAILURE_REASONS,
+    FORECAST_METRICS,
+    MODEL_FIT_FAILED,
+    TOO_FEW_MINUTES,
+    TOO_MANY_GAPS,
+    LatestComponents,
+)
+from raftchaos.core.measures.health import compute_health
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import (
     Anomaly,
@@ -35,26 +42,26 @@ from raftchaos.model.api.analytics import (
     HealthScore,
     Impact,
     Insight,
-    Readings,
+    MetricSeries,
     Trend,
 )
 
 MINUTE: Final = 60
-RECENT: Final = 300.0
+HEALTH_WINDOW_SECONDS: Final = 300.0
 """The health score covers this much of the most recent data."""
 DAY: Final = 86_400.0
-LEAST_FORECAST: Final = 30
+MIN_FORECAST_MINUTES: Final = 30
 """A metric needs this many recorded minutes before it is forecast."""
-HORIZON: Final = 30
+HORIZON_MINUTES: Final = 30
 """The horizon of insights, and the default horizon of forecasts."""
-INSIGHTS: Final = 500
+MAX_INSIGHTS: Final = 500
 """The limit for the pending insights, and separately for those whose outcome is known."""
 COMPONENT_STEP: Final = 300
 """Seconds per step of `latest_components`. It is fixed, since the unit of a count depends on it."""
-KEPT: Final = 32
+MAX_CACHED_MODELS: Final = 32
 """The size of the model cache, which has one entry per metric and horizon."""
-LATENCIES: Final = ("latency_p50", "latency_p95", "latency_p99")
-IMPACTS: Final = ("latency_p95", "error_ratio")
+LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
+DEFAULT_IMPACT_METRICS: Final = ("latency_p95", "error_ratio")
 _MIN_BASELINE_SECONDS: Final = 600.0
 _MIN_BASELINE_STEPS: Final = 15.0
 _MAX_BASELINE_LOOKBACK_FACTOR: Final = 6
@@ -70,16 +77,16 @@ class AdvancedAnalyticsEngine:
     def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
         """Analyze the recording `analytics`. `node` names the node that made it, and appears in the results."""
         self.analytics = analytics
-        self.groups = ControlGroups()
+        self.control_groups = ControlGroups()
         """The sampled and control groups of the most recent hour in which faults sampled requests."""
-        self._watching = Watching(analytics, node)
+        self._incident_detector = IncidentDetector(analytics, node)
         self._models: dict[tuple[str, int], CachedModel] = {}
-        self._usual = -1, math.nan  # The minute of the last computation, and the usual latency.
-        self._open: list[Insight] = []
-        self._settled: deque[Insight] = deque(maxlen=INSIGHTS)
+        self._usual_latency_cache = -1, math.nan  # The minute of the last computation, and the usual latency.
+        self._pending_insights: list[Insight] = []
+        self._due_insights: deque[Insight] = deque(maxlen=MAX_INSIGHTS)
         self.failures: dict[str, str] = {}
         """The error message of each metric whose latest forecast failed."""
-        self.failed = dict.fromkeys(FAILURES, 0)
+        self.failure_counts = dict.fromkeys(FORECAST_FAILURE_REASONS, 0)
         """The number of insights that failed or had to skip a model, by reason."""
 
     def know_faults(self, faults: Iterable[KnownFault]) -> None:
@@ -87,7 +94,7 @@ class AdvancedAnalyticsEngine:
 
         Only the most recent faults are kept.
         """
-        self.analytics.faults.know(faults)
+        self.analytics.faults.update(faults)
 
     # ---- Anomalies
 
@@ -97,18 +104,18 @@ class AdvancedAnalyticsEngine:
         Raises:
             UsageError: `since` is not a time in seconds since the epoch.
         """
-        _checked(since)
-        self._watching.advance()
-        return self._watching.incidents.since(since)
+        _validate_timestamp(since)
+        self._incident_detector.advance()
+        return self._incident_detector.incidents.since(since)
 
     @property
-    def examined(self) -> float:
+    def analyzed_until(self) -> float:
         """The end of the last minute that was searched for anomalies."""
-        return self._watching.examined
+        return self._incident_detector.analyzed_until
 
     # ---- Trends and forecasts
 
-    def series(self, metric: str, start: float, end: float, step: int | None = None) -> Readings:
+    def series(self, metric: str, start: float, end: float, step: int | None = None) -> MetricSeries:
         """Return the recorded values of a metric, by default at the finest step that is still stored for `start`.
 
         Raises:
@@ -116,8 +123,8 @@ class AdvancedAnalyticsEngine:
             UsageError: The range or the step is invalid.
         """
         if step is None:
-            start = self.recorded(start, end)
-        return readings(self.analytics.series(metric, start, end, step or self.step(start)), start)
+            start = self.clamp_start(start, end)
+        return to_readings(self.analytics.series(metric, start, end, step or self.finest_step(start)), start)
 
     def analyze_trend(self, metric: str, start: float, end: float) -> Trend:
         """Return the trend of a metric from `start` to `end`. See `find_trend` for the method.
@@ -126,8 +133,8 @@ class AdvancedAnalyticsEngine:
             NotFound: The metric is unknown. The error lists the known metrics.
             UsageError: The range is invalid, for example because it ends before it starts.
         """
-        start = self.recorded(start, end)
-        return find_trend(self.analytics.series(metric, start, end, self.step(start)), metric)
+        start = self.clamp_start(start, end)
+        return find_trend(self.analytics.series(metric, start, end, self.finest_step(start)), metric)
 
     def decompose(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
@@ -145,9 +152,11 @@ class AdvancedAnalyticsEngine:
             NotFound: The metric is unknown.
             UsageError: The series has too many gaps, or is too short; the message gives the length that is needed.
         """
-        start = self.recorded(start, end)
-        step = step or max(MINUTE, self.step(start))
-        series = self.analytics.series(metric, start, end, step, whole=True).between(0, self.analytics.over(step))
+        start = self.clamp_start(start, end)
+        step = step or max(MINUTE, self.finest_step(start))
+        series = self.analytics.series(metric, start, end, step, whole=True).between(
+            0, self.analytics.complete_until(step)
+        )
         return to_decomposition(metric, decompose(series, periods_in_steps(periods, step)))
 
     def latest_components(self) -> dict[str, LatestComponents]:
@@ -155,11 +164,11 @@ class AdvancedAnalyticsEngine:
 
         A metric is left out if it is too short, has too many gaps, or has no reading in these five minutes.
         """
-        end = self.analytics.over(COMPONENT_STEP)
+        end = self.analytics.complete_until(COMPONENT_STEP)
         latest = {}
-        for metric in FORETOLD:
+        for metric in FORECAST_METRICS:
             try:
-                decomposition = self.decompose(metric, end - limits.DECOMPOSED_SECONDS, end, COMPONENT_STEP)
+                decomposition = self.decompose(metric, end - limits.DECOMPOSITION_SECONDS, end, COMPONENT_STEP)
             except UsageError:
                 continue
             observed = decomposition.observed[-1]
@@ -170,7 +179,7 @@ class AdvancedAnalyticsEngine:
                 latest[metric] = LatestComponents(observed, decomposition.trend[-1], seasonal, remainder)
         return latest
 
-    def forecast(self, metric: str, horizon: int = HORIZON) -> Forecast:
+    def forecast(self, metric: str, horizon: int = HORIZON_MINUTES) -> Forecast:
         """Forecast the next `horizon` minutes of a metric. The model is cached, and updated with new readings.
 
         Raises:
@@ -178,9 +187,9 @@ class AdvancedAnalyticsEngine:
             UsageError: There are too few readings, or the horizon is invalid.
         """
         cached = self._cached_model(metric, horizon)
-        prediction = cached.update(self._past(metric))
+        prediction = cached.update(self._forecast_history(metric))
         assert cached.model is not None
-        return to_forecast(metric, cached.model, prediction, bounds(metric))
+        return to_forecast(metric, cached.model, prediction, value_bounds(metric))
 
     def generate_insights(self) -> list[Insight]:
         """Forecast the most important metrics half an hour ahead, and return the most urgent insights first.
@@ -188,36 +197,44 @@ class AdvancedAnalyticsEngine:
         Metrics with too little data are omitted, and `failures` gives the reason. Each insight is stored. Once it is
         due, `insights` reports how accurate it was.
         """
-        self._settle()
+        self._evaluate_due_insights()
         new_insights = []
-        for metric in FORETOLD:
-            cached = self._cached_model(metric, HORIZON)
-            failure_reason = TOO_FEW
+        for metric in FORECAST_METRICS:
+            cached = self._cached_model(metric, HORIZON_MINUTES)
+            failure_reason = TOO_FEW_MINUTES
             previous_fit_count = cached.fit_count
             try:
-                history = self._past(metric)
-                failure_reason = GAPS
+                history = self._forecast_history(metric)
+                failure_reason = TOO_MANY_GAPS
                 prediction = cached.update(history)
             except UsageError as error:
                 self.failures[metric] = error.message
-                self.failed[failure_reason] += 1
+                self.failure_counts[failure_reason] += 1
                 continue
             if cached.model is not None and cached.fit_count > previous_fit_count:
-                self.failed[MODEL] += len(cached.model.failures)
+                self.failure_counts[MODEL_FIT_FAILED] += len(cached.model.failures)
             self.failures.pop(metric, None)
-            new_insights.append(to_insight(metric, prediction, limit=FULL.get(metric), bounds=bounds(metric)))
-        self._open = [*self._open, *new_insights][-INSIGHTS:]
+            new_insights.append(
+                to_insight(metric, prediction, limit=RESOURCE_LIMITS.get(metric), bounds=value_bounds(metric))
+            )
+        self._pending_insights = [*self._pending_insights, *new_insights][-MAX_INSIGHTS:]
         return sorted(new_insights, key=lambda insight: -(insight.crossing_probability or 0.0))
 
     def insights(self) -> list[Insight]:
         """Return all stored insights, newest first. Those that are due include their actual outcome."""
-        self._settle()
-        return sorted([*self._open, *self._settled], key=lambda insight: (-insight.made_at, insight.metric))
+        self._evaluate_due_insights()
+        return sorted(
+            [*self._pending_insights, *self._due_insights], key=lambda insight: (-insight.made_at, insight.metric)
+        )
 
     # ---- Impact
 
     def impact(
-        self, start: float, end: float, metrics: Sequence[str] = IMPACTS, faults: Iterable[Span] = ()
+        self,
+        start: float,
+        end: float,
+        metrics: Sequence[str] = DEFAULT_IMPACT_METRICS,
+        faults: Iterable[TimeRange] = (),
     ) -> list[Impact]:
         """Estimate the impact on `metrics` of a task whose faults were active from `start` to `end`.
 
@@ -229,27 +246,29 @@ class AdvancedAnalyticsEngine:
         intervals of faults on other nodes. A metric is omitted if it has no readings in the baseline, or none during
         the task's faults.
         """
-        groups = self.groups.between(start, end)
+        groups = self.control_groups.between(start, end)
         if groups is not None:
             return [impact for impact in impact_by_control(*groups, seed=int(start)) if impact.metric in metrics]
-        window = self.around(start, end, faults)
+        window = self.impact_window(start, end, faults)
         series_by_metric = {
             metric: self.analytics.series(metric, window.start, window.end, window.step) for metric in metrics
         }
-        return impacts(series_by_metric, start, end, window.trouble)
+        return impacts_by_time(series_by_metric, start, end, window.disturbances)
 
-    def around(self, start: float, end: float, faults: Iterable[Span]) -> Around:
+    def impact_window(self, start: float, end: float, faults: Iterable[TimeRange]) -> ImpactWindow:
         """Choose the range and the step for estimating the impact of faults from `start` to `end`."""
-        disturbances = troubled([*self._faults(), *((first, last) for first, last in faults)], start, end)
-        stored_step = self.step(start - max(_MIN_BASELINE_SECONDS, end - start))
+        disturbances = find_disturbances(
+            [*self._fault_intervals(), *((first, last) for first, last in faults)], start, end
+        )
+        stored_step = self.finest_step(start - max(_MIN_BASELINE_SECONDS, end - start))
         # A short task needs a finer step, so that it still contains whole steps.
         step = max(5 if end - start < MINUTE else 10, stored_step)
         baseline_seconds = max(_MIN_BASELINE_SECONDS, end - start, _MIN_BASELINE_STEPS * step)
         ring_size = next(ring.size for ring in RESOLUTIONS if ring.step == stored_step)
         stored_before_start = stored_step * ring_size - (self.analytics.present - start)
         max_lookback = max(baseline_seconds, min(_MAX_BASELINE_LOOKBACK_FACTOR * baseline_seconds, stored_before_start))
-        window_start = calm_since(disturbances, start, baseline_seconds, max_lookback)
-        return Around(window_start, end + baseline_seconds, step, disturbances)
+        window_start = baseline_start(disturbances, start, baseline_seconds, max_lookback)
+        return ImpactWindow(window_start, end + baseline_seconds, step, disturbances)
 
     # ---- Health
 
@@ -262,21 +281,27 @@ class AdvancedAnalyticsEngine:
         present = self.analytics.present
         usual_ms = self.usual_latency()
         measurements = {
-            "errors": self._failed(present - RECENT, present),
-            "latency": self._mean("latency_p95", present - RECENT, present) / usual_ms if usual_ms > 0 else math.nan,
-            "waiting": self._mean("oldest_request_seconds", present - RECENT, present),
+            "errors": self._error_ratio(present - HEALTH_WINDOW_SECONDS, present),
+            "latency": self._mean("latency_p95", present - HEALTH_WINDOW_SECONDS, present) / usual_ms
+            if usual_ms > 0
+            else math.nan,
+            "waiting": self._mean("oldest_request_seconds", present - HEALTH_WINDOW_SECONDS, present),
             "saturation": max(
-                (self._mean(name, present - RECENT, present) / limit for name, limit in FULL.items()), key=_known
+                (
+                    self._mean(name, present - HEALTH_WINDOW_SECONDS, present) / limit
+                    for name, limit in RESOURCE_LIMITS.items()
+                ),
+                key=_nan_as_lowest,
             ),
         }
-        if math.isnan(measurements["errors"]) and measurements["waiting"] >= limits.REQUEST_LATE:
+        if math.isnan(measurements["errors"]) and measurements["waiting"] >= limits.LATE_REQUEST_SECONDS:
             measurements["availability"] = 0.0  # Requests arrived, but none has ended.
         known_measurements = {name: value for name, value in measurements.items() if not math.isnan(value)}
         if known_measurements:
-            known_measurements["anomalies"] = self.worst(expected=False)
-        return score(self._watching.node or "recording", known_measurements)
+            known_measurements["anomalies"] = self.max_severity(expected=False)
+        return compute_health(self._incident_detector.node or "recording", known_measurements)
 
-    def worst(self, *, expected: bool = True) -> float:
+    def max_severity(self, *, expected: bool = True) -> float:
         """Return the highest severity among the open anomalies, from 0 to 1.
 
         With `expected=False`, anomalies that a fault explains are ignored.
@@ -288,7 +313,7 @@ class AdvancedAnalyticsEngine:
 
     # ---- Helpers
 
-    def _faults(self) -> list[Span]:
+    def _fault_intervals(self) -> list[TimeRange]:
         """Return the intervals in which the recorded faults were active."""
         present = self.analytics.present
         return [(fault.start, present if fault.end is None else fault.end) for fault in self.analytics.faults]
@@ -298,32 +323,32 @@ class AdvancedAnalyticsEngine:
         key = (metric, horizon)
         cached = self._models.pop(key, None) or CachedModel(horizon)
         self._models[key] = cached
-        while len(self._models) > KEPT:
+        while len(self._models) > MAX_CACHED_MODELS:
             del self._models[next(iter(self._models))]
         return cached
 
-    def recorded(self, start: float, end: float) -> float:
+    def clamp_start(self, start: float, end: float) -> float:
         """Move `start` forward to the start of the recording, so that a short recording is not read in coarse steps.
 
         Raises:
             UsageError: `start` or `end` is not a time in seconds since the epoch.
         """
-        return max(_checked(start), min(self.analytics.began, _checked(end)))
+        return max(_validate_timestamp(start), min(self.analytics.start_time, _validate_timestamp(end)))
 
-    def step(self, start: float) -> int:
+    def finest_step(self, start: float) -> int:
         """Return the step of the finest resolution that still stores the time `start`."""
         age = self.analytics.present - start
         return next((ring.step for ring in RESOLUTIONS if age <= ring.step * ring.size + MINUTE), RESOLUTIONS[-1].step)
 
-    def _past(self, metric: str) -> Series:
+    def _forecast_history(self, metric: str) -> Series:
         """Return the fault-free, completed minutes of the last two days. Raises UsageError if too few exist."""
-        end = self.analytics.over(MINUTE)
-        start = max(math.floor(self.analytics.began / MINUTE) * MINUTE, end - 2 * DAY)
-        return enough(
-            metric, self.calm(metric, self.analytics.series(metric, start, max(start, end), MINUTE, whole=True))
+        end = self.analytics.complete_until(MINUTE)
+        start = max(math.floor(self.analytics.start_time / MINUTE) * MINUTE, end - 2 * DAY)
+        return require_forecast_history(
+            metric, self.mask_faults(metric, self.analytics.series(metric, start, max(start, end), MINUTE, whole=True))
         )
 
-    def calm(self, metric: str, series: Series) -> Series:
+    def mask_faults(self, metric: str, series: Series) -> Series:
         """Replace the readings that faults affected with gaps, so that a forecast does not learn from them.
 
         Gauges are returned unchanged, because a disk that a fault has filled really is full.
@@ -334,8 +359,8 @@ class AdvancedAnalyticsEngine:
         """
         if metric in GAUGES:
             return series
-        disturbances = troubled(self._faults(), math.inf, math.inf)
-        masked = without(series, disturbances, math.inf, math.inf)
+        disturbances = find_disturbances(self._fault_intervals(), math.inf, math.inf)
+        masked = mask_disturbances(series, disturbances, math.inf, math.inf)
         affected = np.isfinite(series.values) & np.isnan(masked.values)
         if affected[-1:].any() or 3 * affected.sum() > len(affected):
             raise UsageError(
@@ -345,11 +370,11 @@ class AdvancedAnalyticsEngine:
             )
         return masked
 
-    def _settle(self) -> None:
+    def _evaluate_due_insights(self) -> None:
         """Compare the insights that have become due with the recorded values."""
-        complete_until = self.analytics.over(MINUTE)
+        complete_until = self.analytics.complete_until(MINUTE)
         still_pending = []
-        for insight in self._open:
+        for insight in self._pending_insights:
             if insight.due_at + MINUTE > complete_until:
                 still_pending.append(insight)
                 continue
@@ -357,15 +382,15 @@ class AdvancedAnalyticsEngine:
                 insight.metric, insight.due_at, insight.due_at + MINUTE, MINUTE, whole=True
             ).values
             if len(values) and math.isfinite(values[0]):
-                self._settled.append(with_outcome(insight, float(values[0])))
-        self._open = still_pending
+                self._due_insights.append(with_outcome(insight, float(values[0])))
+        self._pending_insights = still_pending
 
     def _mean(self, metric: str, start: float, end: float) -> float:
         values = self.analytics.series(metric, max(0.0, start), end, MINUTE).values
         finite = values[np.isfinite(values)]
         return float(finite.mean()) if len(finite) else math.nan
 
-    def _failed(self, start: float, end: float) -> float:
+    def _error_ratio(self, start: float, end: float) -> float:
         """Return the fraction of all requests in a range that failed, or NaN if there were none."""
         requests, error_ratios = (
             self.analytics.series(metric, max(0.0, start), end, MINUTE).values for metric in ("requests", "error_ratio")
@@ -380,22 +405,24 @@ class AdvancedAnalyticsEngine:
         """
         present = self.analytics.present
         minute = math.floor(present / MINUTE)
-        if self._usual[0] != minute:
-            start = max(self.analytics.began, present - RECENT - DAY)
-            day = self.analytics.series("latency_p95", start, max(start, present - RECENT), 5 * MINUTE)
-            undisturbed = without(day, troubled(self._faults(), math.inf, math.inf), math.inf, math.inf).values
+        if self._usual_latency_cache[0] != minute:
+            start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
+            day = self.analytics.series("latency_p95", start, max(start, present - HEALTH_WINDOW_SECONDS), 5 * MINUTE)
+            undisturbed = mask_disturbances(
+                day, find_disturbances(self._fault_intervals(), math.inf, math.inf), math.inf, math.inf
+            ).values
             finite = undisturbed[np.isfinite(undisturbed)]
-            self._usual = minute, float(np.median(finite)) if len(finite) else math.nan
-        return self._usual[1]
+            self._usual_latency_cache = minute, float(np.median(finite)) if len(finite) else math.nan
+        return self._usual_latency_cache[1]
 
 
-def _checked(at: float) -> float:
+def _validate_timestamp(at: float) -> float:
     """Return `at` if it is in seconds since the epoch, and raise UsageError otherwise.
 
     A datetime or a time in milliseconds is rejected, since a query with it would silently find nothing.
     """
     try:
-        is_valid = at < LATEST
+        is_valid = at < MAX_TIMESTAMP
     except TypeError:
         is_valid = False
     if not is_valid:
@@ -406,44 +433,44 @@ def _checked(at: float) -> float:
     return at
 
 
-def readings(series: Series, start: float) -> Readings:
+def to_readings(series: Series, start: float) -> MetricSeries:
     """Convert a series to its API type, with None for gaps. `start` is used only if the series is empty."""
     values = tuple(value if math.isfinite(value) else None for value in series.values.tolist())
-    return Readings(float(series.times[0]) if values else start, series.step, values)
+    return MetricSeries(float(series.times[0]) if values else start, series.step, values)
 
 
-class Around(NamedTuple):
+class ImpactWindow(NamedTuple):
     """The range around a task that is read to estimate its impact, in seconds since the epoch."""
 
     start: float
     end: float
     step: int
-    trouble: list[Span]
+    disturbances: list[TimeRange]
     """The intervals that other faults may have affected."""
 
 
-def impacts(
-    series_by_metric: Mapping[str, Series], start: float, end: float, disturbances: Sequence[Span]
+def impacts_by_time(
+    series_by_metric: Mapping[str, Series], start: float, end: float, disturbances: Sequence[TimeRange]
 ) -> list[Impact]:
     """Estimate each metric's change from `start` to `end`, omitting those without readings before or during it."""
     estimates = []
     for metric, series in series_by_metric.items():
         with contextlib.suppress(UsageError):
-            masked = without(series, disturbances, start, end)
-            estimates.append(impact_by_time(metric, "ms" if metric in LATENCIES else "", masked, start, end))
+            masked = mask_disturbances(series, disturbances, start, end)
+            estimates.append(impact_by_time(metric, "ms" if metric in LATENCY_METRICS else "", masked, start, end))
     return estimates
 
 
-def enough(metric: str, series: Series) -> Series:
+def require_forecast_history(metric: str, series: Series) -> Series:
     """Return a series of minutes if it is long enough to forecast from, and raise UsageError otherwise."""
     recorded_minutes = int(np.isfinite(series.values).sum())
-    if recorded_minutes < LEAST_FORECAST:
+    if recorded_minutes < MIN_FORECAST_MINUTES:
         raise UsageError(
-            f"found {recorded_minutes} minutes of {metric}, expected {LEAST_FORECAST} or more to forecast from",
+            f"found {recorded_minutes} minutes of {metric}, expected {MIN_FORECAST_MINUTES} or more to forecast from",
             hint="try again when enough has been recorded",
         )
     return series
 
 
-def _known(value: float) -> float:
+def _nan_as_lowest(value: float) -> float:
     return -math.inf if math.isnan(value) else value

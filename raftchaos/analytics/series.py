@@ -13,9 +13,9 @@ from raftchaos.errors import UsageError
 Floats = npt.NDArray[np.float64]
 MAD_TO_SIGMA = 1.4826
 """The factor that converts the median absolute deviation (MAD) of normal data to its standard deviation."""
-LARGEST = 1e100
+MAX_MAGNITUDE = 1e100
 """A bound on values that keeps their squares finite."""
-_UNEVEN = 1e-6
+_STEP_TOLERANCE = 1e-6
 """The fraction of a step by which rounding may shift a timestamp."""
 
 
@@ -43,7 +43,7 @@ class Series:
         if not (math.isfinite(self.step) and self.step > 0):
             raise UsageError(f"found a step of {self.step} s, expected a number above 0")
         step_errors = np.abs(np.diff(self.times) - self.step)
-        if not np.isfinite(self.times).all() or (step_errors > _UNEVEN * max(self.step, 1.0)).any():
+        if not np.isfinite(self.times).all() or (step_errors > _STEP_TOLERANCE * max(self.step, 1.0)).any():
             raise UsageError(f"found times that are not {self.step} s apart each, expected equal steps")
 
     @classmethod

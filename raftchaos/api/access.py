@@ -8,12 +8,12 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.api.context import Context, answer, look, written
-from raftchaos.api.requests import body_of
+from raftchaos.api.context import Context, await_write, json_response, read_state
+from raftchaos.api.requests import parse_body
 from raftchaos.core.callers import CALLER
 from raftchaos.errors import Unauthenticated
 from raftchaos.http_server.problems import problem_response
-from raftchaos.identity.tokens import id_of
+from raftchaos.identity.tokens import token_reference
 from raftchaos.model.api.access import (
     Authorities,
     AuthorityView,
@@ -28,9 +28,9 @@ from raftchaos.model.api.access import (
     Tokens,
     TokenView,
 )
-from raftchaos.model.api.parts import Nothing
+from raftchaos.model.api.parts import EmptyBody
 
-_API_TOKEN_LIFE: Final = 90 * 24 * 3600.0
+_DEFAULT_TOKEN_LIFETIME_SECONDS: Final = 90 * 24 * 3600.0
 
 
 async def session(context: Context, request: web.Request) -> web.StreamResponse:
@@ -47,12 +47,12 @@ async def session(context: Context, request: web.Request) -> web.StreamResponse:
         cluster=context.services.cluster,
         expires_ms=token.expires_ms if token is not None else 0,
     )
-    return answer(view, headers={"Cache-Control": "no-store"})
+    return json_response(view, headers={"Cache-Control": "no-store"})
 
 
 async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     """List all tokens, without their secrets."""
-    read = await look(context, request)
+    read = await read_state(context, request)
     access = read.state.access
     now_ms = context.now_ms()
     api_tokens = [
@@ -79,41 +79,45 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
         )
         for _, token in sorted(access.joins.items())
     ]
-    return answer(Tokens(tuple(api_tokens), tuple(join_tokens), **read.envelope))
+    return json_response(Tokens(tuple(api_tokens), tuple(join_tokens), **read.envelope))
 
 
 async def create_token(context: Context, request: web.Request) -> web.StreamResponse:
     """Create an API token. Its secret is returned only in this response."""
-    body = await body_of(request, TokenBody)
-    creation = context.services.access.create_token(body.name, body.role, body.seconds or _API_TOKEN_LIFE)
-    return answer(replace(await written(context, creation), **context.index), status=201)
+    body = await parse_body(request, TokenBody)
+    creation = context.services.access.create_token(
+        body.name, body.role, body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
+    )
+    return json_response(replace(await await_write(context, creation), **context.write_envelope), status=201)
 
 
 async def create_certificate(context: Context, request: web.Request) -> web.StreamResponse:
     """Issue a client certificate, which is listed and revoked like a token."""
-    body = await body_of(request, CertificateBody)
-    seconds = body.seconds or _API_TOKEN_LIFE
+    body = await parse_body(request, CertificateBody)
+    seconds = body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
     creation = context.services.access.create_certificate(body.name, body.role, seconds, body.request)
-    chain, authorities = await written(context, creation)
-    return answer(IssuedCertificate(chain, authorities, **context.index), status=201)
+    chain, authorities = await await_write(context, creation)
+    return json_response(IssuedCertificate(chain, authorities, **context.write_envelope), status=201)
 
 
 async def create_join_token(context: Context, request: web.Request) -> web.StreamResponse:
     """Create a join token. Its secret is returned only in this response."""
-    body = await body_of(request, JoinTokenBody)
-    creation = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFE, body.single)
-    return answer(replace(await written(context, creation), **context.index), status=201)
+    body = await parse_body(request, JoinTokenBody)
+    creation = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFETIME, body.single)
+    return json_response(replace(await await_write(context, creation), **context.write_envelope), status=201)
 
 
 async def revoke_token(context: Context, request: web.Request) -> web.StreamResponse:
     """Revoke a token by its id or name."""
-    revoked_id = await written(context, context.services.access.revoke_token(id_of(request.match_info["id"])))
-    return answer(RevokedToken(revoked_id, **context.index))
+    revoked_id = await await_write(
+        context, context.services.access.revoke_token(token_reference(request.match_info["id"]))
+    )
+    return json_response(RevokedToken(revoked_id, **context.write_envelope))
 
 
 async def authority(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the trusted CAs, and the nodes that have not yet switched to the newest."""
-    read = await look(context, request)
+    read = await read_state(context, request)
     access = read.state.access
     newest_ca = list(access.authorities)[-1] if access.authorities else ""
     outdated_nodes = {}
@@ -124,11 +128,11 @@ async def authority(context: Context, request: web.Request) -> web.StreamRespons
         elif identity.issuer != newest_ca:
             outdated_nodes[name] = "has an old certificate"
     views = [AuthorityView(key, ca.certificate, key == access.signer) for key, ca in access.authorities.items()]
-    return answer(Authorities(tuple(views), outdated_nodes, **read.envelope))
+    return json_response(Authorities(tuple(views), outdated_nodes, **read.envelope))
 
 
 async def rotate_authority(context: Context, request: web.Request) -> web.StreamResponse:
     """Start to replace the cluster's CA, without closing any connections."""
-    await body_of(request, Nothing)
-    rotation = await written(context, context.services.access.rotate())
-    return answer(RotatedAuthority(rotation, **context.index))
+    await parse_body(request, EmptyBody)
+    rotation = await await_write(context, context.services.access.rotate_ca())
+    return json_response(RotatedAuthority(rotation, **context.write_envelope))

@@ -8,14 +8,14 @@ from typing import Any, Final
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.api.compared import faults_on, other_faults
-from raftchaos.api.context import Context, answer, look
-from raftchaos.api.requests import number_parameter
+from raftchaos.api.compared import fault_period, other_fault_periods
+from raftchaos.api.context import Context, json_response, read_state
+from raftchaos.api.requests import int_parameter
 from raftchaos.api.tasks_view import find_task
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import HealthAnswer
 
-_SERIES_ANSWER: Final = 11_000  # Prometheus has the same limit.
+_MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
 _MAX_STEP_SECONDS: Final = 86_400
 _MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
 _DEFAULT_HORIZON_MINUTES: Final = 30
@@ -27,106 +27,115 @@ HOUR = 3600.0
 
 async def anomalies(context: Context, request: web.Request) -> web.StreamResponse:
     """List anomalies, starting with those that no fault explains."""
-    return await _asked(context, "anomalies", since=_time(request, "since", context.clock.wall() - HOUR))
+    return await _query_analyst(
+        context, "anomalies", since=_time_parameter(request, "since", context.clock.wall() - HOUR)
+    )
 
 
 async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
     """List the names of the recorded metrics."""
-    return await _asked(context, "metrics")
+    return await _query_analyst(context, "metrics")
 
 
 async def series(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the recorded values of a metric, with null for missing values."""
-    start, end = _range(context, request)
-    step = _step(request, start, end)
+    start, end = _range_parameters(context, request)
+    step = _step_parameter(request, start, end)
     metric = request.match_info["metric"]
-    return await _asked(context, "series", metric=metric, start=start, end=end, step=step)
+    return await _query_analyst(context, "series", metric=metric, start=start, end=end, step=step)
 
 
 async def trend(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the trend of a metric."""
-    start, end = _range(context, request)
-    return await _asked(context, "trend", metric=request.match_info["metric"], start=start, end=end)
+    start, end = _range_parameters(context, request)
+    return await _query_analyst(context, "trend", metric=request.match_info["metric"], start=start, end=end)
 
 
 async def decomposition(context: Context, request: web.Request) -> web.StreamResponse:
     """Decompose a metric into trend, seasonal components and remainder."""
-    start, end = _range(context, request, limits.DECOMPOSED_SECONDS)
+    start, end = _range_parameters(context, request, limits.DECOMPOSITION_SECONDS)
     if "start" not in request.query:
-        step = number_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
+        step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
         if step:  # Shorten the default range so that it fits into one response.
-            start = max(start, end - step * (_SERIES_ANSWER - 1))
-    fields = {"start": start, "end": end, "step": _step(request, start, end), "periods": _periods(request)}
-    return await _asked(context, "decomposition", metric=request.match_info["metric"], **fields)
+            start = max(start, end - step * (_MAX_SERIES_POINTS - 1))
+    fields = {
+        "start": start,
+        "end": end,
+        "step": _step_parameter(request, start, end),
+        "periods": _periods_parameter(request),
+    }
+    return await _query_analyst(context, "decomposition", metric=request.match_info["metric"], **fields)
 
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
     """Forecast a metric for the next `horizon` minutes."""
-    horizon = number_parameter(request, "horizon", _DEFAULT_HORIZON_MINUTES, minimum=1, maximum=limits.FORECAST_MINUTES)
-    return await _asked(context, "forecast", metric=request.match_info["metric"], horizon=horizon)
+    horizon = int_parameter(
+        request, "horizon", _DEFAULT_HORIZON_MINUTES, minimum=1, maximum=limits.MAX_FORECAST_MINUTES
+    )
+    return await _query_analyst(context, "forecast", metric=request.match_info["metric"], horizon=horizon)
 
 
 async def insights(context: Context, request: web.Request) -> web.StreamResponse:
     """List predictions with recommendations, and the accuracy of past predictions."""
-    return await _asked(context, "insights")
+    return await _query_analyst(context, "insights")
 
 
 async def health(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the health score of the node with its factors."""
     score = context.services.health_score()
-    return answer(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=score))
+    return json_response(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=score))
 
 
 async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the impact of a task on latency and errors."""
-    read = await look(context, request)
+    read = await read_state(context, request)
     task = request.match_info["id"]
     now_ms = context.now_ms()
-    start, end = faults_on(find_task(read.state, task, now_ms), now_ms)
-    faults = other_faults(read.state, task, start - _BASELINE_LENGTHS * max(HOUR, end - start), now_ms)
-    return await _asked(context, "impact", start=start, end=end, faults=faults)
+    start, end = fault_period(find_task(read.state, task, now_ms), now_ms)
+    faults = other_fault_periods(read.state, task, start - _BASELINE_LENGTHS * max(HOUR, end - start), now_ms)
+    return await _query_analyst(context, "impact", start=start, end=end, faults=faults)
 
 
-async def _asked(context: Context, query_name: str, **fields: Any) -> web.StreamResponse:
-    return web.json_response(body=await context.services.analyst.ask(query_name, **fields))
+async def _query_analyst(context: Context, query_name: str, **fields: Any) -> web.StreamResponse:
+    return web.json_response(body=await context.services.analyst.query(query_name, **fields))
 
 
-def _step(request: web.Request, start: float, end: float) -> int | None:
+def _step_parameter(request: web.Request, start: float, end: float) -> int | None:
     """Return the query parameter `stepSeconds`, if given. Raise UsageError if the range has too many steps."""
-    step = number_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
-    if step and (end - start) / step > _SERIES_ANSWER:
+    step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
+    if step and (end - start) / step > _MAX_SERIES_POINTS:
         raise UsageError(
-            f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_SERIES_ANSWER}",
+            f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_MAX_SERIES_POINTS}",
             hint="request a shorter time range or a longer step",
         )
     return step or None
 
 
-def _periods(request: web.Request) -> list[float]:
+def _periods_parameter(request: web.Request) -> list[float]:
     """Return the comma-separated query parameter `periodSeconds`. Raise UsageError if it is invalid."""
     text = request.query.get("periodSeconds", "")
     try:
         periods = [float(part) for part in text.split(",")] if text else []
     except ValueError:
         periods = [math.nan]
-    if len(periods) > limits.SEASONS or not all(0 < period < _MAX_TIME_SECONDS for period in periods):
+    if len(periods) > limits.MAX_SEASONS or not all(0 < period < _MAX_TIME_SECONDS for period in periods):
         raise UsageError(
-            f"found periodSeconds={text[:60]!r} in the query, expected up to {limits.SEASONS} positive numbers"
+            f"found periodSeconds={text[:60]!r} in the query, expected up to {limits.MAX_SEASONS} positive numbers"
         )
     return periods
 
 
-def _range(context: Context, request: web.Request, default_seconds: float = HOUR) -> tuple[float, float]:
+def _range_parameters(context: Context, request: web.Request, default_seconds: float = HOUR) -> tuple[float, float]:
     """Return the query parameters `start` and `end`, which default to the last `default_seconds`."""
     now = context.clock.wall()
-    end = _time(request, "end", now)
-    start = _time(request, "start", end - default_seconds)
+    end = _time_parameter(request, "end", now)
+    start = _time_parameter(request, "start", end - default_seconds)
     if not start < end:
         raise UsageError(f"found the range {start:.15g} to {end:.15g}, expected a start before its end")
     return start, end
 
 
-def _time(request: web.Request, key: str, default: float) -> float:
+def _time_parameter(request: web.Request, key: str, default: float) -> float:
     """Return a query parameter in seconds since the epoch. Raise UsageError if it is invalid."""
     text = request.query.get(key)
     if text is None:

@@ -8,12 +8,12 @@ from typing import Final
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.api.context import Context, look
+from raftchaos.api.context import Context, read_state
 from raftchaos.errors import Busy
 
-_BACKUPS: Final = 2  # Each backup in progress holds a whole snapshot in memory.
+_MAX_CONCURRENT_BACKUPS: Final = 2  # Each backup in progress holds a whole snapshot in memory.
 
-PIECE: Final = 256 * 1024
+CHUNK_BYTES: Final = 256 * 1024
 
 
 async def backup(context: Context, request: web.Request) -> web.StreamResponse:
@@ -21,24 +21,24 @@ async def backup(context: Context, request: web.Request) -> web.StreamResponse:
 
     The file is sent in chunks. A client that stops reading for `limits.EVENT_STREAM_WRITE` seconds is disconnected.
     """
-    await look(context, request)
-    if context.backups >= _BACKUPS:
-        raise Busy(f"this peer is already sending {context.backups} backups, which is the maximum")
-    context.backups += 1
+    await read_state(context, request)
+    if context.backups_in_progress >= _MAX_CONCURRENT_BACKUPS:
+        raise Busy(f"this peer is already sending {context.backups_in_progress} backups, which is the maximum")
+    context.backups_in_progress += 1
     try:
-        return await _send(request, context.services.backup())
+        return await _send_in_chunks(request, context.services.backup())
     finally:
-        context.backups -= 1
+        context.backups_in_progress -= 1
 
 
-async def _send(request: web.Request, data: bytes) -> web.StreamResponse:
+async def _send_in_chunks(request: web.Request, data: bytes) -> web.StreamResponse:
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream", "Cache-Control": "no-store"})
     response.content_length = len(data)
     try:
         await response.prepare(request)
-        for offset in range(0, len(data), PIECE):
-            async with asyncio.timeout(limits.EVENT_STREAM_WRITE):
-                await response.write(data[offset : offset + PIECE])
+        for offset in range(0, len(data), CHUNK_BYTES):
+            async with asyncio.timeout(limits.SSE_WRITE_TIMEOUT):
+                await response.write(data[offset : offset + CHUNK_BYTES])
         await response.write_eof()
     except (ConnectionError, TimeoutError):
         response.force_close()

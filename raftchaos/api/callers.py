@@ -21,28 +21,28 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.address import is_address
+from raftchaos.address import is_ip_address
 from raftchaos.clock import Clock
 from raftchaos.core.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
-from raftchaos.core.measures.minutes import MinuteCounts
+from raftchaos.core.measures.minutes import PerMinuteCounter
 from raftchaos.core.services import PeerServices
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import Forbidden, TooManyFailures, Unauthenticated
-from raftchaos.http_server.shares import Times
-from raftchaos.identity.subjects import PEER, misnamed, subject_of
-from raftchaos.identity.tokens import matches, read_api_token
+from raftchaos.http_server.shares import CpuBudget
+from raftchaos.identity.subjects import PEER, peer_mismatch, subject_of
+from raftchaos.identity.tokens import parse_api_token, verify_secret
 from raftchaos.model.roles import Role
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-_FAILURES: Final = 20  # Failed authentications of one address, after which it receives TooManyFailures.
-_CREDENTIALS: Final = struct.Struct("3i")  # struct ucred: pid, uid, gid.
-_LONGEST: Final = 200
-_HOSTS: Final = 64  # A small cache suffices, because nearly all callers use the same host name.
+_MAX_FAILURES_PER_MINUTE: Final = 20  # Failed authentications of one address, after which it receives TooManyFailures.
+_PEER_CREDENTIALS: Final = struct.Struct("3i")  # struct ucred: pid, uid, gid.
+_MAX_QUOTED_HOST_CHARS: Final = 200
+_HOST_CACHE_SIZE: Final = 64  # A small cache suffices, because nearly all callers use the same host name.
 
 
 @dataclass(frozen=True, slots=True)
-class Door:
+class ListenerPolicy:
     """The authentication rules of one listening socket."""
 
     local: bool = False
@@ -55,7 +55,7 @@ class Door:
     """The networks from which the metrics can be scraped without a token."""
 
 
-def is_good(caller: Caller, state: ClusterState, clock: Clock) -> bool:
+def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> bool:
     """Return whether the caller's token is still listed and unexpired, or the calling peer is still a member."""
     if caller.token:
         token = state.access.tokens.get(caller.token)
@@ -63,7 +63,7 @@ def is_good(caller: Caller, state: ClusterState, clock: Clock) -> bool:
     return caller.way != CERTIFICATE or caller.name in state.nodes
 
 
-def check_site(request: web.Request, hosts: Set[str]) -> None:
+def check_same_origin(request: web.Request, hosts: Set[str]) -> None:
     """Prevent pages of other sites from sending requests through the browser of an authorized user.
 
     The check of `Host` stops DNS rebinding, and the check of `Origin` stops cross-site requests.
@@ -77,11 +77,11 @@ def check_site(request: web.Request, hosts: Set[str]) -> None:
     host = _host_of(f"//{request.headers.get('Host', '')}")
     if not (host in hosts or host == "localhost" or _is_address(host)):
         raise Forbidden(
-            f"found the header Host: {host[:_LONGEST]!r}, which is not a name of this peer",
+            f"found the header Host: {host[:_MAX_QUOTED_HOST_CHARS]!r}, which is not a name of this peer",
             hint="call it by its address, or name this host with --advertise",
         )
     origin = request.headers.get("Origin")
-    if origin is not None and _place_of(origin) != request.headers.get("Host", "").lower():
+    if origin is not None and _netloc_of(origin) != request.headers.get("Host", "").lower():
         raise Forbidden("cross-site requests are not allowed", hint="call the API directly")
 
 
@@ -92,43 +92,43 @@ class Guard:
         self,
         services: PeerServices,
         clock: Clock,
-        failures: MinuteCounts,
-        fair_queue: Times,
-        policy: Door,
+        failures: PerMinuteCounter,
+        fair_queue: CpuBudget,
+        policy: ListenerPolicy,
         on_authenticated: Callable[[web.Request, str], None],
     ) -> None:
         """Create a guard that calls `on_authenticated` with each authenticated request and its caller's key."""
-        self._remember = on_authenticated
-        self._times = fair_queue
+        self._on_authenticated = on_authenticated
+        self._fair_queue = fair_queue
         self._services = services
         self._clock = clock
         self._failures = failures
-        self._door = policy
+        self._policy = policy
         self._hosts = policy.hosts | {services.name}
         self._networks = [ipaddress.ip_network(text, strict=False) for text in policy.metrics_allow]
 
-    def guarded(self, role: Role, handler: Handler, *, scraped: bool = False) -> Handler:
+    def protect(self, role: Role, handler: Handler, *, scraped: bool = False) -> Handler:
         """Return a handler that admits only callers with at least the given role.
 
         With `scraped`, it also admits any request from the networks in `ListenerPolicy.metrics_allow`.
         """
 
         async def protected_handler(request: web.Request) -> web.StreamResponse:
-            check_site(request, self._hosts)
-            caller = self._recognise(request)
+            check_same_origin(request, self._hosts)
+            caller = self._authenticate(request)
             if caller is not None:
-                self._remember(request, caller.key)
+                self._on_authenticated(request, caller.key)
             if not (role is Role.OPEN or (scraped and self._may_scrape(request))):
                 self._check_role(request, caller, role)
             context_token = CALLER.set(caller)
             try:
-                skips_queue = role is Role.OPEN if caller is None else _may_hurry(request, caller)
+                skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller)
                 if skips_queue:
                     return await handler(request)
-                return await self._times.fair(caller.key if caller else request.remote or "", handler(request))
+                return await self._fair_queue.run(caller.key if caller else request.remote or "", handler(request))
             except Unauthenticated as error:  # An invalid proof of a join token counts as a failed authentication.
-                if not self._door.local:
-                    self._fail((request.remote or "")[: limits.CALLER_TEXT], error)
+                if not self._policy.local:
+                    self._reject((request.remote or "")[: limits.MAX_CALLER_LENGTH], error)
                 raise
             finally:
                 CALLER.reset(context_token)
@@ -137,32 +137,32 @@ class Guard:
 
     # ---- Authentication
 
-    def _recognise(self, request: web.Request) -> Caller | None:
+    def _authenticate(self, request: web.Request) -> Caller | None:
         """Return the caller, or None without credentials. Raise Unauthenticated for invalid credentials."""
-        if self._door.local:
-            return self._of_socket(request)
-        address = (request.remote or "")[: limits.CALLER_TEXT]
-        if self._door.insecure:
+        if self._policy.local:
+            return self._caller_from_socket(request)
+        address = (request.remote or "")[: limits.MAX_CALLER_LENGTH]
+        if self._policy.insecure:
             return Caller("anonymous", Role.ADMIN, address, INSECURE)
         authorization = request.headers.get("Authorization", "").split()
         if authorization:
-            caller = self._of_token(authorization, address)
+            caller = self._caller_from_token(authorization, address)
         elif request.transport is not None and (certificate := request.transport.get_extra_info("peercert")):
-            caller = self._of_certificate(certificate, address)
+            caller = self._caller_from_certificate(certificate, address)
         else:
             return None
         if caller is None:
-            self._fail(
+            self._reject(
                 address, Unauthenticated("token or client certificate not accepted: unknown, expired or revoked")
             )
         return caller
 
-    def _of_socket(self, request: web.Request) -> Caller:
+    def _caller_from_socket(self, request: web.Request) -> Caller:
         sock = request.transport.get_extra_info("socket") if request.transport is not None else None
         if sock is None:
             raise Unauthenticated("the connection is gone")
-        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        _, uid, _ = _CREDENTIALS.unpack(credentials)
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+        _, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
         if uid not in (0, os.geteuid()):
             raise Forbidden(f"the socket is for the user {os.geteuid()}, found {uid}")
         try:
@@ -171,19 +171,19 @@ class Guard:
             name = str(uid)
         return Caller(name, Role.ADMIN, "", SOCKET)
 
-    def _of_token(self, authorization: Sequence[str], address: str) -> Caller | None:
+    def _caller_from_token(self, authorization: Sequence[str], address: str) -> Caller | None:
         if len(authorization) != 2 or authorization[0].lower() != "bearer":
             return None
-        id_and_secret = read_api_token(authorization[1].partition("@")[0])
+        id_and_secret = parse_api_token(authorization[1].partition("@")[0])
         if id_and_secret is None:
             return None
         token_id, secret = id_and_secret
         token = self._services.state.access.tokens.get(token_id)
-        if token is None or not matches(secret, token.digest):
+        if token is None or not verify_secret(secret, token.digest):
             return None
-        return self._still(Caller(token.name, token.role, address, f"{TOKEN}:{token.id}"))
+        return self._if_valid(Caller(token.name, token.role, address, f"{TOKEN}:{token.id}"))
 
-    def _of_certificate(self, certificate: Mapping[str, Any], address: str) -> Caller | None:
+    def _caller_from_certificate(self, certificate: Mapping[str, Any], address: str) -> Caller | None:
         """Return the user or the member peer that a TLS client certificate identifies. Peers act as admins."""
         subject = subject_of(certificate)
         if subject is None:
@@ -191,28 +191,32 @@ class Guard:
         cluster = self._services.cluster
         nodes = self._services.state.nodes
         if subject.kind != PEER and subject.cluster == cluster:
-            return self._still(Caller(subject.names[0], subject.kind, address, f"{CERTIFICATE}:{subject.id}"))
+            return self._if_valid(Caller(subject.names[0], subject.kind, address, f"{CERTIFICATE}:{subject.id}"))
         for name in subject.names:
-            if name in nodes and not misnamed(subject, cluster=cluster, name=name, directory=nodes[name].directory):
+            if name in nodes and not peer_mismatch(
+                subject, cluster=cluster, name=name, directory=nodes[name].directory
+            ):
                 return Caller(name, Role.ADMIN, address, CERTIFICATE)
         return None
 
-    def _still(self, caller: Caller) -> Caller | None:
-        return caller if is_good(caller, self._services.state, self._clock) else None
+    def _if_valid(self, caller: Caller) -> Caller | None:
+        return caller if has_valid_credentials(caller, self._services.state, self._clock) else None
 
     # ---- Authorization
 
     def _check_role(self, request: web.Request, caller: Caller | None, role: Role) -> None:
         if caller is None:
             error = Unauthenticated("the request has no credentials")
-            self._fail((request.remote or "")[: limits.CALLER_TEXT], error)
+            self._reject((request.remote or "")[: limits.MAX_CALLER_LENGTH], error)
         elif not caller.allows(role):
             raise Forbidden(f"{caller.name} has the role {caller.role}; this request requires {role}")
 
-    def _fail(self, address: str, error: Unauthenticated) -> None:
+    def _reject(self, address: str, error: Unauthenticated) -> None:
         """Count a failed authentication and raise `error`, or TooManyFailures if the address is over its limit."""
-        if self._failures.note(address, self._clock.boot()) >= _FAILURES:
-            raise TooManyFailures(f"found more than {_FAILURES} requests from {address} without valid credentials")
+        if self._failures.record(address, self._clock.boot()) >= _MAX_FAILURES_PER_MINUTE:
+            raise TooManyFailures(
+                f"found more than {_MAX_FAILURES_PER_MINUTE} requests from {address} without valid credentials"
+            )
         raise error
 
     def _may_scrape(self, request: web.Request) -> bool:
@@ -223,7 +227,7 @@ class Guard:
         return any(address in network for network in self._networks)
 
 
-def _may_hurry(request: web.Request, caller: Caller) -> bool:
+def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
     """Return whether the request bypasses the fair queue.
 
     Operators do, since they could halt the whole cluster anyway. Reads by other peers do not, because a peer reads on
@@ -232,17 +236,17 @@ def _may_hurry(request: web.Request, caller: Caller) -> bool:
     return caller.allows(Role.OPERATOR) and not (caller.way == CERTIFICATE and request.method == "GET")
 
 
-_is_address = lru_cache(_HOSTS)(is_address)
+_is_address = lru_cache(_HOST_CACHE_SIZE)(is_ip_address)
 
 
-def _place_of(url: str) -> str:
+def _netloc_of(url: str) -> str:
     try:
         return urlsplit(url).netloc.lower()
     except ValueError:
         return ""
 
 
-@lru_cache(_HOSTS)
+@lru_cache(_HOST_CACHE_SIZE)
 def _host_of(url: str) -> str:
     try:
         return (urlsplit(url).hostname or "").lower().rstrip(".")

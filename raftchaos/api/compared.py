@@ -10,7 +10,7 @@ from raftchaos.errors import Refused
 from raftchaos.model.api.tasks import TaskView
 
 
-def faults_on(task: TaskView, now_ms: int) -> tuple[float, float]:
+def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
     """Return the start and end of a task's faults, in seconds since the epoch.
 
     Raises:
@@ -26,7 +26,7 @@ def faults_on(task: TaskView, now_ms: int) -> tuple[float, float]:
     return start_ms / 1000, max(run.ended_ms or now_ms for run in runs) / 1000
 
 
-def other_faults(state: ClusterState, task: str, since: float, now_ms: int) -> list[tuple[float, float]]:
+def other_fault_periods(state: ClusterState, task: str, since: float, now_ms: int) -> list[tuple[float, float]]:
     """Return the fault periods of all other tasks in the cluster that had not ended before `since`.
 
     `since` and the periods are in seconds since the epoch.
@@ -39,5 +39,5 @@ def other_faults(state: ClusterState, task: str, since: float, now_ms: int) -> l
             break
         with contextlib.suppress(Refused):  # A task whose faults were never active has no period.
             if other_task != task:
-                periods.append(faults_on(view, now_ms))
+                periods.append(fault_period(view, now_ms))
     return periods

@@ -19,56 +19,56 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.context import Context
 from raftchaos.errors import NotFound
-from raftchaos.http_server.shares import Times
-from raftchaos.report.html import SCRIPT, STYLE
+from raftchaos.http_server.shares import CpuBudget
+from raftchaos.report.html import SCRIPT_HASH, STYLE_HASH
 
-FILES: Final = Path(__file__).parents[1] / "console" / "static"
-INDEX: Final = "index.html"
+STATIC_DIRECTORY: Final = Path(__file__).parents[1] / "console" / "static"
+INDEX_FILE: Final = "index.html"
 
-_POLICY: Final = (  # The policy also covers reports, which the console opens.
-    f"default-src 'none'; script-src 'self' {SCRIPT}; style-src 'self' {STYLE}; img-src 'self' data:; "
+_CONTENT_SECURITY_POLICY: Final = (  # The policy also covers reports, which the console opens.
+    f"default-src 'none'; script-src 'self' {SCRIPT_HASH}; style-src 'self' {STYLE_HASH}; img-src 'self' data:; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
 _HEADERS: Final = {
-    "Content-Security-Policy": _POLICY,
+    "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",
     "Cache-Control": "no-cache",  # Browsers revalidate their copy each time, so they notice a new release.
 }
 
-_TIMES: Final = Times(cpu_share=0.05, burst_seconds=0.1)
+_FAIR_QUEUE: Final = CpuBudget(cpu_share=0.05, burst_seconds=0.1)
 """Limits the time spent on these anonymous requests, since encrypting a large file takes about a millisecond."""
 
 
-class _File(NamedTuple):
+class _StaticFile(NamedTuple):
     """A file that is compressed and hashed in advance, so that anonymous requests cost the peer little."""
 
     content: bytes
     compressed: bytes
-    type: str
-    tag: str
+    content_type: str
+    etag: str
 
 
 async def index(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the HTML page of the web console."""
-    return await _TIMES.fair(request.remote or "", static(request, INDEX))
+    return await _FAIR_QUEUE.run(request.remote or "", serve_static_file(request, INDEX_FILE))
 
 
 async def file(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a static file of the web console."""
-    return await _TIMES.fair(request.remote or "", static(request, request.match_info["file"]))
+    return await _FAIR_QUEUE.run(request.remote or "", serve_static_file(request, request.match_info["file"]))
 
 
-async def static(request: web.Request, name: str) -> web.StreamResponse:
+async def serve_static_file(request: web.Request, name: str) -> web.StreamResponse:
     """Send one of the console's files. Raise NotFound for any other name."""
-    is_loaded = _files.cache_info().currsize > 0
-    files = _files() if is_loaded else await asyncio.to_thread(_files)
+    is_loaded = _load_files.cache_info().currsize > 0
+    files = _load_files() if is_loaded else await asyncio.to_thread(_load_files)
     static_file = files.get(name)
     if static_file is None:
-        raise NotFound(f"the console has no file {name[: limits.NAME]!r}", hint="/ is its page")
-    headers = {**_HEADERS, "ETag": static_file.tag, "Vary": "Accept-Encoding"}
-    response = web.Response(headers=headers, content_type=static_file.type)
-    if static_file.tag in request.headers.get("If-None-Match", ""):
+        raise NotFound(f"the console has no file {name[: limits.MAX_NAME_LENGTH]!r}", hint="/ is its page")
+    headers = {**_HEADERS, "ETag": static_file.etag, "Vary": "Accept-Encoding"}
+    response = web.Response(headers=headers, content_type=static_file.content_type)
+    if static_file.etag in request.headers.get("If-None-Match", ""):
         response.set_status(304)
     elif "gzip" in request.headers.get("Accept-Encoding", ""):
         response.headers["Content-Encoding"] = "gzip"
@@ -81,13 +81,13 @@ async def static(request: web.Request, name: str) -> web.StreamResponse:
 
 
 @cache
-def _files() -> Mapping[str, _File]:
+def _load_files() -> Mapping[str, _StaticFile]:
     """Return all static files by name. Requests are looked up in this table, which rules out path traversal."""
     files = {}
-    for path in filter(Path.is_file, FILES.iterdir()):
+    for path in filter(Path.is_file, STATIC_DIRECTORY.iterdir()):
         content = path.read_bytes()
         content_type = mimetypes.guess_type(path.name)[0] or "application/octet-stream"
-        files[path.name] = _File(
+        files[path.name] = _StaticFile(
             content, gzip.compress(content), content_type, f'"{hashlib.sha256(content).hexdigest()[:32]}"'
         )
     return files

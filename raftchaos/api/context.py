@@ -11,22 +11,22 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import web
 
-from raftchaos.api.requests import number_parameter, wants_strong
-from raftchaos.api.views import EnvelopeFields, envelope, staleness
+from raftchaos.api.requests import int_parameter, wants_linearizable_read
+from raftchaos.api.views import EnvelopeFields, envelope, staleness_reason
 from raftchaos.clock import Clock
 from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
-from raftchaos.http_server.reading import Reader
-from raftchaos.http_server.shares import Places
+from raftchaos.http_server.reading import ValidatorPool
+from raftchaos.http_server.shares import SlotPool
 
 T = TypeVar("T")
 
-CATCH_UP = 1.0
+CATCH_UP_TIMEOUT_SECONDS = 1.0
 """The longest time that a read waits for an index that its caller has seen at another peer."""
-CATCH_UP_STEP = 0.02
+CATCH_UP_POLL_SECONDS = 0.02
 
-NEWEST_INDEX = 2**62
+MAX_RAFT_INDEX = 2**62
 
 
 @dataclass(slots=True)
@@ -35,16 +35,16 @@ class Context:
 
     services: PeerServices
     clock: Clock
-    streams: Places = field(default_factory=Places)
+    stream_slots: SlotPool = field(default_factory=SlotPool)
     """The slots that limit the number of open event streams."""
-    backups: int = 0
-    reader: Reader = field(default_factory=Reader)
+    backups_in_progress: int = 0
+    validator_pool: ValidatorPool = field(default_factory=ValidatorPool)
     """Parses and validates the documents that callers submit."""
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the server stops, so that event streams end."""
 
     @property
-    def index(self) -> EnvelopeFields:
+    def write_envelope(self) -> EnvelopeFields:
         """The envelope for the response to a write: the applied index, which includes that write."""
         return {"index": self.services.applied_index}
 
@@ -54,7 +54,7 @@ class Context:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class StateRead:
     """A consistent view of the replicated state at one index."""
 
     state: ClusterState
@@ -62,7 +62,7 @@ class Look:
     """The fields that tell the caller the index of the state and whether it may be stale."""
 
 
-async def look(context: Context, request: web.Request) -> Look:
+async def read_state(context: Context, request: web.Request) -> StateRead:
     """Return the replicated state with the consistency that the request asks for.
 
     `?consistency=strong` makes the read linearizable. `?atLeast=INDEX` waits up to a second for an index that the
@@ -72,23 +72,23 @@ async def look(context: Context, request: web.Request) -> Look:
         NoQuorum: A linearizable read was requested, but no majority is available.
     """
     services = context.services
-    if wants_strong(request):
+    if wants_linearizable_read(request):
         await services.read_barrier()
-        return Look(services.state, envelope(services.applied_index, ""))
-    min_index = number_parameter(request, "atLeast", 0, minimum=0, maximum=NEWEST_INDEX)
+        return StateRead(services.state, envelope(services.applied_index, ""))
+    min_index = int_parameter(request, "atLeast", 0, minimum=0, maximum=MAX_RAFT_INDEX)
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + CATCH_UP
+    deadline = loop.time() + CATCH_UP_TIMEOUT_SECONDS
     while services.applied_index < min_index and loop.time() < deadline:  # noqa: ASYNC110 - rare, short and bounded
-        await asyncio.sleep(CATCH_UP_STEP)
-    stale_reason = staleness(services.status())
+        await asyncio.sleep(CATCH_UP_POLL_SECONDS)
+    stale_reason = staleness_reason(services.status())
     if services.applied_index < min_index:
         stale_reason = (
             stale_reason or f"this peer is at index {services.applied_index}, the caller has seen {min_index}"
         )
-    return Look(services.state, envelope(services.applied_index, stale_reason))
+    return StateRead(services.state, envelope(services.applied_index, stale_reason))
 
 
-async def written(context: Context, write: Awaitable[T]) -> T:
+async def await_write(context: Context, write: Awaitable[T]) -> T:
     """Return the result of a write, and name the missing peers if it fails with NoQuorum.
 
     `PeerServices` already limits the duration of a write. A second timer here would add about 5% to its cost.
@@ -101,7 +101,7 @@ async def written(context: Context, write: Awaitable[T]) -> T:
         raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status), details=details) from error
 
 
-def answer(data: Any, *, status: int = 200, headers: dict[str, str] | None = None) -> web.Response:
+def json_response(data: Any, *, status: int = 200, headers: dict[str, str] | None = None) -> web.Response:
     """Return a response with `data` encoded as JSON."""
     try:
         body = msgspec.json.encode(data)

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 from raftchaos.core.events import EventLog
-from raftchaos.core.service_records import EventId, Gap
+from raftchaos.core.service_records import EventGap, EventId
 from raftchaos.model.events import Event
 
 
@@ -24,37 +24,37 @@ class EventFeed:
         self._log = log
         self._changed = asyncio.Event()
         self._closed = False
-        self._unsubscribe = log.subscribe(self._wake)
+        self._unsubscribe = log.subscribe(self._wake_readers)
 
     def close(self) -> None:
         """End all streams."""
         self._closed = True
         self._unsubscribe()
-        self._wake()
+        self._wake_readers()
 
-    async def stream(self, after: EventId | None) -> AsyncGenerator[Event | Gap, None]:
-        """Yield events until the feed is closed, and a `Gap` for each range that the log no longer has.
+    async def stream(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
+        """Yield events until the feed is closed, and a `EventGap` for each range that the log no longer has.
 
         Args:
             after: The position after which to start, or None for new events only. This peer need not have reached it
                 yet.
         """
-        position = EventId(*self._log.last) if after is None else after
+        position = EventId(*self._log.last_position) if after is None else after
         while not self._closed:
             changed = self._changed
-            floor = EventId(*self._log.floor)
+            floor = EventId(*self._log.last_dropped_position)
             if position < floor:
-                yield Gap(position, floor)
+                yield EventGap(position, floor)
                 position = floor
             for event in self._log.after(position.index, position.number):
                 yield event
                 position = EventId(event.index, event.number)
-                if self._closed or position < EventId(*self._log.floor):
+                if self._closed or position < EventId(*self._log.last_dropped_position):
                     break  # If the log has dropped the next events, the outer loop reports the gap.
             else:
                 if changed is self._changed:
                     await changed.wait()
 
-    def _wake(self, event: Event | None = None) -> None:
+    def _wake_readers(self, event: Event | None = None) -> None:
         self._changed.set()
         self._changed = asyncio.Event()

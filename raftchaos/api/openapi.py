@@ -10,22 +10,24 @@ import msgspec
 
 from raftchaos._version import VERSION
 from raftchaos.api.route import Route
-from raftchaos.errors import all_errors
+from raftchaos.errors import error_classes_by_code
 from raftchaos.hints import HINT_CLASSES
 from raftchaos.model.documents import DOCUMENT_KINDS
 from raftchaos.model.schemas import schema_of
 
 Json = dict[str, Any]
 
-PROBLEM = "application/problem+json"
-REFERENCE = "#/components/schemas/{name}"
+PROBLEM_MEDIA_TYPE = "application/problem+json"
+SCHEMA_REFERENCE = "#/components/schemas/{name}"
 
 
 def document(routes: Iterable[Route]) -> Json:
     """Return the OpenAPI 3.1 document that describes the routes."""
     routes = list(routes)
-    body_types = [body_type for route in routes for body_type in (route.answer, route.body) if body_type is not None]
-    references, schemas = msgspec.json.schema_components(body_types, ref_template=REFERENCE)
+    body_types = [
+        body_type for route in routes for body_type in (route.response_type, route.body) if body_type is not None
+    ]
+    references, schemas = msgspec.json.schema_components(body_types, ref_template=SCHEMA_REFERENCE)
     schemas |= {kind: schema_of(document_class) for kind, document_class in DOCUMENT_KINDS.items()}
     schemas["Problem"] = _problem_schema()
     schema_by_type = dict(zip(body_types, references, strict=True))
@@ -47,17 +49,19 @@ def document(routes: Iterable[Route]) -> Json:
 
 def _operation(route: Route, schema_by_type: Mapping[Any, Json]) -> Json:
     """Return the OpenAPI operation of a route, given the schemas of all request and response bodies."""
-    response_schema = schema_by_type[route.answer] if route.media == "application/json" else {"type": "string"}
+    response_schema = (
+        schema_by_type[route.response_type] if route.media_type == "application/json" else {"type": "string"}
+    )
     operation: Json = {
         "operationId": _operation_id(route),
         "summary": route.summary,
         "x-role": str(route.role),
         "parameters": _parameters(route),
         "responses": {
-            "2XX": {"description": "done", "content": {route.media: {"schema": response_schema}}},
+            "2XX": {"description": "done", "content": {route.media_type: {"schema": response_schema}}},
             "default": {
                 "description": "why not",
-                "content": {PROBLEM: {"schema": {"$ref": REFERENCE.format(name="Problem")}}},
+                "content": {PROBLEM_MEDIA_TYPE: {"schema": {"$ref": SCHEMA_REFERENCE.format(name="Problem")}}},
             },
         },
     }
@@ -93,7 +97,7 @@ def _problem_schema() -> Json:
         "properties": {
             **{name: {"type": "string"} for name in string_fields},
             "status": {"type": "integer"},
-            "code": {"type": "string", "enum": sorted(all_errors())},
+            "code": {"type": "string", "enum": sorted(error_classes_by_code())},
             "hintDetails": {
                 "type": "object",
                 "description": "The code and the facts of the hint; absent if the hint is fixed advice.",

@@ -8,16 +8,16 @@ from typing import Final
 from aiohttp import web
 
 from raftchaos.api.context import Context
-from raftchaos.api.reads import no_node
+from raftchaos.api.reads import node_not_found
 from raftchaos.api.route import RouteHandler
 from raftchaos.errors import Unreachable
-from raftchaos.http_server.bodies import data_of
+from raftchaos.http_server.bodies import read_body
 
-_PASSED: Final = "passed"
+_FORWARDED_PARAMETER: Final = "passed"
 """The query parameter that marks a forwarded request, which prevents forwarding loops."""
 
 
-def of_node(handler: RouteHandler) -> RouteHandler:
+def forward_to_node(handler: RouteHandler) -> RouteHandler:
     """Wrap a handler so that a request with `?node=NAME` is forwarded to the peer of that node.
 
     The other peer sees this peer as the caller, so the role of the original caller must already have been checked.
@@ -29,12 +29,12 @@ def of_node(handler: RouteHandler) -> RouteHandler:
         node = request.query.get("node", services.name)
         if node == services.name:
             return await handler(context, request)
-        body = await data_of(request)
-        target = f"{request.raw_path}&{_PASSED}=true"
+        body = await read_body(request)
+        target = f"{request.raw_path}&{_FORWARDED_PARAMETER}=true"
         if node not in services.state.nodes:
-            raise no_node(node)
-        if _PASSED in request.query:
+            raise node_not_found(node)
+        if _FORWARDED_PARAMETER in request.query:
             raise Unreachable(f"the address of {node} leads to {services.name}", hint="start its peer with --advertise")
-        return web.json_response(body=await services.peers.pass_on(node, request.method, target, body))
+        return web.json_response(body=await services.peers.forward(node, request.method, target, body))
 
     return handle_or_forward

@@ -8,50 +8,52 @@ import msgspec
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.core.admission import bad_task_id
+from raftchaos.core.admission import task_id_problem
 from raftchaos.core.callers import CALLER
 from raftchaos.errors import UsageError
-from raftchaos.http_server.bodies import data_of
-from raftchaos.model.api.parts import Body
-from raftchaos.model.problems import shown, spelling_hint
+from raftchaos.http_server.bodies import read_body
+from raftchaos.model.api.parts import ApiRequestBody
+from raftchaos.model.problems import format_value, spelling_hint
 
-B = TypeVar("B", bound=Body)
+B = TypeVar("B", bound=ApiRequestBody)
 
-JSON: Final = "application/json"
+JSON_MEDIA_TYPE: Final = "application/json"
 _MAX_DIGITS: Final = 19  # Enough for any 64-bit index. Longer text is not even converted.
 
 
-async def body_of(request: web.Request, body_type: type[B]) -> B:
+async def parse_body(request: web.Request, body_type: type[B]) -> B:
     """Return the JSON body of a request as an instance of `body_type`. An empty body counts as `{}`.
 
     Raises:
         UsageError: The body is not valid JSON for that type.
         RaftchaosError: The body could not be read, for example because it is too large.
     """
-    data = await data_of(request, limits.HTTP_BODY_STRANGER if CALLER.get() is None else limits.HTTP_BODY)
+    data = await read_body(
+        request, limits.MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else limits.MAX_HTTP_BODY_BYTES
+    )
     # The raw header is compared first, because parsing it for `content_type` is slow.
-    if data and request.headers.get("Content-Type") != JSON and request.content_type != JSON:
+    if data and request.headers.get("Content-Type") != JSON_MEDIA_TYPE and request.content_type != JSON_MEDIA_TYPE:
         raise UsageError(
-            f"found a body of type {request.content_type!r}, expected {JSON}",
-            hint=f"send the header Content-Type: {JSON}",
+            f"found a body of type {request.content_type!r}, expected {JSON_MEDIA_TYPE}",
+            hint=f"send the header Content-Type: {JSON_MEDIA_TYPE}",
         )
     try:
         return msgspec.json.decode(data or b"{}", type=body_type)
     except msgspec.ValidationError as error:
-        raise _wrong(data or b"{}", body_type, error) from None
+        raise _invalid_body_error(data or b"{}", body_type, error) from None
     except (msgspec.DecodeError, RecursionError) as error:
-        raise _no_json(error) from None
+        raise _invalid_json_error(error) from None
 
 
-def task_id(text: str) -> str:
+def validate_task_id(text: str) -> str:
     """Return a task id that a caller has supplied. Raise UsageError if it is invalid."""
-    problem = bad_task_id(text)
+    problem = task_id_problem(text)
     if problem:
         raise UsageError(problem)
     return text
 
 
-def number_parameter(request: web.Request, key: str, default: int, *, minimum: int, maximum: int) -> int:
+def int_parameter(request: web.Request, key: str, default: int, *, minimum: int, maximum: int) -> int:
     """Return an integer query parameter. Raise UsageError if it is malformed or out of range."""
     text = request.query.get(key)
     if text is None:
@@ -61,7 +63,7 @@ def number_parameter(request: web.Request, key: str, default: int, *, minimum: i
     raise UsageError(f"found {key}={text[:60]!r} in the query, expected a whole number from {minimum} to {maximum}")
 
 
-def wants_strong(request: web.Request) -> bool:
+def wants_linearizable_read(request: web.Request) -> bool:
     """Return whether the caller asks for a linearizable read. Raise UsageError for an unknown consistency."""
     text = request.query.get("consistency", "local")
     if text not in ("local", "strong"):
@@ -69,19 +71,21 @@ def wants_strong(request: web.Request) -> bool:
     return text == "strong"
 
 
-def _no_json(error: Exception) -> UsageError:
+def _invalid_json_error(error: Exception) -> UsageError:
     return UsageError(
         f"found a body that is not JSON: {error}"[:200],
         hint="send UTF-8, whole characters (no half of a surrogate pair) and numbers that a computer can hold",
     )
 
 
-def _wrong(data: bytes, body_type: type[Body], validation_error: msgspec.ValidationError) -> UsageError:
+def _invalid_body_error(
+    data: bytes, body_type: type[ApiRequestBody], validation_error: msgspec.ValidationError
+) -> UsageError:
     """Return an error that describes the first reason why the JSON does not match `body_type`."""
     try:
         body = msgspec.json.decode(data)
     except (msgspec.DecodeError, RecursionError) as error:
-        return _no_json(error)
+        return _invalid_json_error(error)
     if not isinstance(body, dict):
         return UsageError("the body is not a JSON object")
     fields = {field.encode_name: field for field in msgspec.structs.fields(body_type)}
@@ -96,10 +100,12 @@ def _wrong(data: bytes, body_type: type[Body], validation_error: msgspec.Validat
         try:
             msgspec.convert(body[key], field.type)
         except msgspec.ValidationError:
-            return UsageError(f"found {shown(body[key])} in the field {key!r}, expected {_meaning(field.type)}")
+            return UsageError(
+                f"found {format_value(body[key])} in the field {key!r}, expected {_type_description(field.type)}"
+            )
     return UsageError(f"found a duplicate field in the body: {validation_error}")
 
 
-def _meaning(field_type: Any) -> str:
+def _type_description(field_type: Any) -> str:
     """Return the description in the `Annotated` metadata of a field's type."""
     return next(str(meta.description) for meta in field_type.__metadata__ if meta.description)

@@ -9,7 +9,7 @@ from typing import Any
 from aiohttp import web
 
 from raftchaos.api.context import Context
-from raftchaos.model.api.parts import Body
+from raftchaos.model.api.parts import ApiRequestBody
 from raftchaos.model.roles import Role
 
 RouteHandler = Callable[[Context, web.Request], Awaitable[web.StreamResponse]]
@@ -25,13 +25,13 @@ class Route:
     role: Role
     handler: RouteHandler
     """The first paragraph of the handler's docstring is published as the summary of the route."""
-    answer: Any = dict[str, Any]
+    response_type: Any = dict[str, Any]
     """The type of the response body, if that is JSON."""
-    body: type[Body] | None = None
+    body: type[ApiRequestBody] | None = None
     """The type of the request body, or None if the route takes none."""
     query: Mapping[str, str] = field(default_factory=dict)
     """The description of each query parameter, by name."""
-    media: str = "application/json"
+    media_type: str = "application/json"
     """The media type of the response."""
     scraped: bool = False
     """Whether requests from the networks in `--metrics-allow` need no credentials."""

@@ -25,7 +25,7 @@ from raftchaos.api import (
     writes,
 )
 from raftchaos.api.context import Context
-from raftchaos.api.other_node import of_node
+from raftchaos.api.other_node import forward_to_node
 from raftchaos.api.route import Route, RouteHandler
 from raftchaos.model.api import access as access_types
 from raftchaos.model.api import analytics as analytics_types
@@ -39,44 +39,47 @@ PREFIX: Final = "/api/v1"
 
 # ---- Descriptions of query parameters, for the OpenAPI document
 
-_FRESH: Final = {
+_CONSISTENCY_QUERY: Final = {
     "consistency": "`strong` waits for everything that was committed before the request; 503 without a majority",
     "atLeast": "an index that the caller has seen; waits up to a second for it",
 }
-_LIMIT: Final = {"limit": f"at most this many, 1 to {limits.PAGE}"}
-_PAGE: Final = {**_LIMIT, "after": "the id of the last task of the page before", **_FRESH}
-_EVENTS: Final = {"task": "only the events of this task", "after": "an event id, or an index"}
-_LINES: Final = {**_LIMIT, "after": "a Raft index"}
-_NODE: Final = {"node": "the node; default: that of this peer"}
-_SINCE: Final = {
+_LIMIT_QUERY: Final = {"limit": f"at most this many, 1 to {limits.MAX_PAGE_SIZE}"}
+_PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task of the page before", **_CONSISTENCY_QUERY}
+_EVENTS_QUERY: Final = {"task": "only the events of this task", "after": "an event id, or an index"}
+_AUDIT_QUERY: Final = {**_LIMIT_QUERY, "after": "a Raft index"}
+_NODE_QUERY: Final = {"node": "the node; default: that of this peer"}
+_SINCE_QUERY: Final = {
     "since": "those that were open then or later, seconds since 1970-01-01 UTC; default: the last hour",
-    **_NODE,
+    **_NODE_QUERY,
 }
-_RANGE: Final = {
+_RANGE_QUERY: Final = {
     "start": "seconds since 1970-01-01 UTC; default: an hour before the end",
     "end": "seconds since 1970-01-01 UTC; default: now",
-    **_NODE,
+    **_NODE_QUERY,
 }
-_SERIES: Final = {
-    **_RANGE,
+_SERIES_QUERY: Final = {
+    **_RANGE_QUERY,
     "stepSeconds": "the interval between readings; default: the finest that is kept for that time",
 }
-_DECOMPOSITION: Final = {
-    **_RANGE,
+_DECOMPOSITION_QUERY: Final = {
+    **_RANGE_QUERY,
     "start": "seconds since 1970-01-01 UTC; default: a week before the end",
     "stepSeconds": "the interval between readings; default: a minute, or the finest that is kept for that time",
     "periodSeconds": "the lengths of the seasons, separated by commas; default: detected automatically",
 }
-_HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; default: 30", **_NODE}
-_REPORT: Final = {"soFar": "true: also of a running task, the last quarter of an hour until now", **_FRESH}
-_ASKED: Final = {
+_HORIZON_QUERY: Final = {"horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30", **_NODE_QUERY}
+_REPORT_QUERY: Final = {
+    "soFar": "true: also of a running task, the last quarter of an hour until now",
+    **_CONSISTENCY_QUERY,
+}
+_RECORD_QUERY: Final = {
     "asked": "true: include the task's entries in the replicated log",
     "until": "of a running task: what was seen until then, milliseconds since 1970-01-01 UTC",
-    **_FRESH,
+    **_CONSISTENCY_QUERY,
 }
 
 
-BYTES: Final = "application/octet-stream"
+OCTET_STREAM: Final = "application/octet-stream"
 
 
 def _api(
@@ -88,37 +91,44 @@ def _api(
 
 async def _openapi(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the OpenAPI document of this API."""
-    return web.json_response(body=_description())
+    return web.json_response(body=_encoded_openapi())
 
 
 @cache
-def _description() -> bytes:
+def _encoded_openapi() -> bytes:
     return msgspec.json.encode(openapi.document(ROUTES))
 
 
 ROUTES: Final[tuple[Route, ...]] = (
-    _api("GET", "/status", Role.VIEWER, reads.status, cluster.Status, query=_FRESH),
-    _api("GET", "/nodes", Role.VIEWER, reads.nodes, cluster.Nodes, query=_FRESH),
-    _api("GET", "/nodes/{name}", Role.VIEWER, reads.node, cluster.NodeView, query=_FRESH),
+    _api("GET", "/status", Role.VIEWER, reads.status, cluster.ClusterStatus, query=_CONSISTENCY_QUERY),
+    _api("GET", "/nodes", Role.VIEWER, reads.nodes, cluster.Nodes, query=_CONSISTENCY_QUERY),
+    _api("GET", "/nodes/{name}", Role.VIEWER, reads.node, cluster.NodeView, query=_CONSISTENCY_QUERY),
     _api("POST", "/nodes/{name}/drain", Role.OPERATOR, writes.drain, cluster.NodeView),
     _api("POST", "/nodes/{name}/undrain", Role.OPERATOR, writes.undrain, cluster.NodeView),
     _api("POST", "/nodes/{name}/promote", Role.ADMIN, writes.promote, cluster.NodeView),
-    _api("DELETE", "/nodes/{name}", Role.ADMIN, writes.remove_node, cluster.Removed),
-    _api("GET", "/tasks", Role.VIEWER, reads.tasks, tasks.Tasks, query=_PAGE),
+    _api("DELETE", "/nodes/{name}", Role.ADMIN, writes.remove_node, cluster.RemovalAnswer),
+    _api("GET", "/tasks", Role.VIEWER, reads.tasks, tasks.Tasks, query=_PAGE_QUERY),
     _api("POST", "/tasks", Role.OPERATOR, writes.submit, tasks.TaskView, body=tasks.TaskBody),
     _api("POST", "/tasks/preview", Role.VIEWER, writes.preview, tasks.PreviewAnswer, body=tasks.PreviewBody),
     _api("POST", "/documents/check", Role.VIEWER, documents.check, tasks.CheckAnswer, body=tasks.CheckBody),
-    _api("GET", "/tasks/{id}", Role.VIEWER, reads.task, tasks.TaskView, query=_FRESH),
-    _api("GET", "/tasks/{id}/report", Role.VIEWER, reports.report, TaskReport, query=_REPORT),
-    _api("GET", "/tasks/{id}/page", Role.VIEWER, reports.page, query=_FRESH, media="text/html"),
+    _api("GET", "/tasks/{id}", Role.VIEWER, reads.task, tasks.TaskView, query=_CONSISTENCY_QUERY),
+    _api("GET", "/tasks/{id}/report", Role.VIEWER, reports.report, TaskReport, query=_REPORT_QUERY),
+    _api("GET", "/tasks/{id}/page", Role.VIEWER, reports.page, query=_CONSISTENCY_QUERY, media="text/html"),
     _api("POST", "/tasks/{id}/cancel", Role.OPERATOR, writes.cancel, tasks.TaskView, body=tasks.CancelBody),
     _api("POST", "/tasks/{id}/rerun", Role.OPERATOR, reruns.rerun, tasks.TaskView, body=tasks.RerunBody),
     _api("POST", "/tasks/{id}/pause", Role.OPERATOR, writes.pause, tasks.TaskView),
     _api("POST", "/tasks/{id}/resume", Role.OPERATOR, writes.resume_task, tasks.TaskView),
     _api("POST", "/tasks/{id}/approve", Role.OPERATOR, writes.approve, tasks.TaskView),
-    _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_FRESH),
+    _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_CONSISTENCY_QUERY),
     _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
-    _api("GET", "/schedules/{name}", Role.VIEWER, schedules.schedule, schedule_types.ScheduleView, query=_FRESH),
+    _api(
+        "GET",
+        "/schedules/{name}",
+        Role.VIEWER,
+        schedules.schedule,
+        schedule_types.ScheduleView,
+        query=_CONSISTENCY_QUERY,
+    ),
     _api("POST", "/schedules/{name}/suspend", Role.OPERATOR, schedules.suspend, schedule_types.ScheduleView),
     _api("POST", "/schedules/{name}/resume", Role.OPERATOR, schedules.resume, schedule_types.ScheduleView),
     _api(
@@ -129,77 +139,125 @@ ROUTES: Final[tuple[Route, ...]] = (
         tasks.TaskView,
         body=schedule_types.TriggerBody,
     ),
-    _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.drop, cluster.Removed),
+    _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.delete_schedule, cluster.RemovalAnswer),
     _api("GET", "/templates", Role.VIEWER, scenarios.templates, scenario_types.Templates),
-    _api("GET", "/freezes", Role.VIEWER, schedules.freezes, schedule_types.Freezes, query=_FRESH),
-    _api("POST", "/freezes", Role.OPERATOR, schedules.freeze, schedule_types.Freezes, body=schedule_types.FreezeBody),
-    _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.thaw, cluster.Removed),
-    _api("GET", "/events", Role.VIEWER, streams.events, query=_EVENTS, media="text/event-stream"),
-    _api("GET", "/audit", Role.ADMIN, reads.audit, access_types.AuditTrail, query=_LINES),
+    _api("GET", "/freezes", Role.VIEWER, schedules.freezes, schedule_types.Freezes, query=_CONSISTENCY_QUERY),
+    _api(
+        "POST",
+        "/freezes",
+        Role.OPERATOR,
+        schedules.create_freeze,
+        schedule_types.Freezes,
+        body=schedule_types.FreezeBody,
+    ),
+    _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.delete_freeze, cluster.RemovalAnswer),
+    _api("GET", "/events", Role.VIEWER, streams.events, query=_EVENTS_QUERY, media="text/event-stream"),
+    _api("GET", "/audit", Role.ADMIN, reads.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, writes.halt, cluster.HaltAnswer, body=cluster.HaltBody),
     _api("POST", "/resume", Role.ADMIN, writes.resume, cluster.ResumeAnswer, body=cluster.ResumeBody),
-    _api("GET", "/proxies", Role.VIEWER, of_node(reads.proxies), faults.Proxies, query=_NODE),
+    _api("GET", "/proxies", Role.VIEWER, forward_to_node(reads.proxies), faults.Proxies, query=_NODE_QUERY),
     _api(
-        "POST", "/proxies", Role.ADMIN, of_node(writes.add_proxy), faults.ProxyView, body=faults.ProxyBody, query=_NODE
+        "POST",
+        "/proxies",
+        Role.ADMIN,
+        forward_to_node(writes.add_proxy),
+        faults.ProxyView,
+        body=faults.ProxyBody,
+        query=_NODE_QUERY,
     ),
-    _api("DELETE", "/proxies/{name}", Role.ADMIN, of_node(writes.remove_proxy), cluster.Removed, query=_NODE),
-    _api("GET", "/faults/active", Role.VIEWER, of_node(reads.active_faults), faults.SeenFaults, query=_NODE),
+    _api(
+        "DELETE",
+        "/proxies/{name}",
+        Role.ADMIN,
+        forward_to_node(writes.remove_proxy),
+        cluster.RemovalAnswer,
+        query=_NODE_QUERY,
+    ),
+    _api(
+        "GET",
+        "/faults/active",
+        Role.VIEWER,
+        forward_to_node(reads.active_faults),
+        faults.ObservedFaults,
+        query=_NODE_QUERY,
+    ),
     _api("GET", "/faults", Role.VIEWER, reads.faults, faults.FaultTypes),
     _api(
         "GET",
         "/analytics/anomalies",
         Role.VIEWER,
-        of_node(analytics.anomalies),
+        forward_to_node(analytics.anomalies),
         analytics_types.Anomalies,
-        query=_SINCE,
+        query=_SINCE_QUERY,
     ),
-    _api("GET", "/analytics/metrics", Role.VIEWER, of_node(analytics.metrics), analytics_types.Metrics, query=_NODE),
+    _api(
+        "GET",
+        "/analytics/metrics",
+        Role.VIEWER,
+        forward_to_node(analytics.metrics),
+        analytics_types.Metrics,
+        query=_NODE_QUERY,
+    ),
     _api(
         "GET",
         "/analytics/series/{metric}",
         Role.VIEWER,
-        of_node(analytics.series),
+        forward_to_node(analytics.series),
         analytics_types.SeriesAnswer,
-        query=_SERIES,
+        query=_SERIES_QUERY,
     ),
     _api(
         "GET",
         "/analytics/trends/{metric}",
         Role.VIEWER,
-        of_node(analytics.trend),
+        forward_to_node(analytics.trend),
         analytics_types.TrendAnswer,
-        query=_RANGE,
+        query=_RANGE_QUERY,
     ),
     _api(
         "GET",
         "/analytics/forecasts/{metric}",
         Role.VIEWER,
-        of_node(analytics.forecast),
+        forward_to_node(analytics.forecast),
         analytics_types.ForecastAnswer,
-        query=_HORIZON,
+        query=_HORIZON_QUERY,
     ),
     _api(
         "GET",
         "/analytics/decompositions/{metric}",
         Role.VIEWER,
-        of_node(analytics.decomposition),
+        forward_to_node(analytics.decomposition),
         analytics_types.DecompositionAnswer,
-        query=_DECOMPOSITION,
+        query=_DECOMPOSITION_QUERY,
     ),
-    _api("GET", "/analytics/insights", Role.VIEWER, of_node(analytics.insights), analytics_types.Insights, query=_NODE),
-    _api("GET", "/analytics/health", Role.VIEWER, of_node(analytics.health), analytics_types.HealthAnswer, query=_NODE),
+    _api(
+        "GET",
+        "/analytics/insights",
+        Role.VIEWER,
+        forward_to_node(analytics.insights),
+        analytics_types.Insights,
+        query=_NODE_QUERY,
+    ),
+    _api(
+        "GET",
+        "/analytics/health",
+        Role.VIEWER,
+        forward_to_node(analytics.health),
+        analytics_types.HealthAnswer,
+        query=_NODE_QUERY,
+    ),
     _api(
         "GET",
         "/analytics/impact/{id}",
         Role.VIEWER,
-        of_node(analytics.impact),
+        forward_to_node(analytics.impact),
         analytics_types.ImpactAnswer,
-        query=_NODE,
+        query=_NODE_QUERY,
     ),
-    _api("GET", "/analytics/report/{id}", Role.VIEWER, reports.seen, query=_ASKED, media=BYTES),
+    _api("GET", "/analytics/report/{id}", Role.VIEWER, reports.task_record, query=_RECORD_QUERY, media=OCTET_STREAM),
     _api("POST", "/join", Role.OPEN, writes.join, cluster.JoinAnswer, body=cluster.JoinBody),
     _api("GET", "/session", Role.OPEN, access.session, access_types.SessionView),
-    _api("GET", "/tokens", Role.ADMIN, access.tokens, access_types.Tokens, query=_FRESH),
+    _api("GET", "/tokens", Role.ADMIN, access.tokens, access_types.Tokens, query=_CONSISTENCY_QUERY),
     _api("POST", "/tokens", Role.ADMIN, access.create_token, access_types.IssuedToken, body=access_types.TokenBody),
     _api(
         "POST",
@@ -218,13 +276,13 @@ ROUTES: Final[tuple[Route, ...]] = (
         body=access_types.JoinTokenBody,
     ),
     _api("DELETE", "/tokens/{id}", Role.ADMIN, access.revoke_token, access_types.RevokedToken),
-    _api("GET", "/authority", Role.VIEWER, access.authority, access_types.Authorities, query=_FRESH),
+    _api("GET", "/authority", Role.VIEWER, access.authority, access_types.Authorities, query=_CONSISTENCY_QUERY),
     _api("POST", "/authority/rotate", Role.ADMIN, access.rotate_authority, access_types.RotatedAuthority),
-    _api("GET", "/backup", Role.ADMIN, backups.backup, query=_FRESH, media=BYTES),
+    _api("GET", "/backup", Role.ADMIN, backups.backup, query=_CONSISTENCY_QUERY, media=OCTET_STREAM),
     _api("GET", "/openapi.json", Role.VIEWER, _openapi),
-    Route("GET", "/", Role.OPEN, console.index, media="text/html"),
-    Route("GET", "/console/{file}", Role.OPEN, console.file, media=BYTES),
-    Route("GET", "/metrics", Role.VIEWER, reads.metrics, media="text/plain", scraped=True),
+    Route("GET", "/", Role.OPEN, console.index, media_type="text/html"),
+    Route("GET", "/console/{file}", Role.OPEN, console.file, media_type=OCTET_STREAM),
+    Route("GET", "/metrics", Role.VIEWER, reads.metrics, media_type="text/plain", scraped=True),
     Route("GET", "/healthz", Role.OPEN, reads.healthz, cluster.HealthCheck),
     Route("GET", "/readyz", Role.OPEN, reads.readyz, cluster.HealthCheck),
 )

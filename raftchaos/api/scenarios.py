@@ -8,17 +8,17 @@ from functools import lru_cache
 from aiohttp import web
 
 from raftchaos import scenarios as builtin_scenarios
-from raftchaos.api.context import Context, answer
+from raftchaos.api.context import Context, json_response
 from raftchaos.model.api.scenarios import Template, Templates
 
 
 async def templates(context: Context, request: web.Request) -> web.StreamResponse:
     """List the built-in experiment templates."""
-    return answer(Templates(templates=await asyncio.to_thread(_templates), **context.index))
+    return json_response(Templates(templates=await asyncio.to_thread(_load_templates), **context.write_envelope))
 
 
 @lru_cache(1)
-def _templates() -> tuple[Template, ...]:
+def _load_templates() -> tuple[Template, ...]:
     return tuple(
         Template(name, question, builtin_scenarios.text(name) or "")
         for name, question in builtin_scenarios.questions().items()

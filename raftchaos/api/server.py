@@ -8,19 +8,19 @@ import ssl
 from functools import partial
 from pathlib import Path
 
-from raftchaos.api.callers import Door, Guard
+from raftchaos.api.callers import Guard, ListenerPolicy
 from raftchaos.api.context import Context
 from raftchaos.api.routes import ROUTES
 from raftchaos.clock import Clock
-from raftchaos.core.measures.minutes import MinuteCounts
+from raftchaos.core.measures.minutes import PerMinuteCounter
 from raftchaos.core.services import PeerServices
-from raftchaos.errors import MachineUnusable
-from raftchaos.http_server.port import HttpPort
-from raftchaos.http_server.problems import problems
-from raftchaos.http_server.shares import Times
-from raftchaos.identity.local import hide_socket, show_socket
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server.problems import problem_middleware
+from raftchaos.http_server.shares import CpuBudget
+from raftchaos.identity.local import publish_socket, unpublish_socket
 
-_REASONS = {
+_LISTEN_ERROR_REASONS = {
     errno.EADDRINUSE: "another program listens there",
     errno.EADDRNOTAVAIL: "this machine does not have that address",
     errno.EACCES: "this user may not listen there",
@@ -32,25 +32,25 @@ class ApiServer:
 
     def __init__(self, services: PeerServices, clock: Clock) -> None:
         self._context = Context(services, clock)
-        self._failures = MinuteCounts()
-        self._times = Times()
-        self._ports: list[HttpPort] = []
-        self._local: Path | None = None
+        self._auth_failures = PerMinuteCounter()
+        self._fair_queue = CpuBudget()
+        self._listeners: list[HttpServer] = []
+        self._socket_path: Path | None = None
 
-    async def start(self, host: str, port: int, policy: Door, tls: ssl.SSLContext | None = None) -> str:
+    async def start(self, host: str, port: int, policy: ListenerPolicy, tls: ssl.SSLContext | None = None) -> str:
         """Listen on a TCP port and return the address as `HOST:PORT`. Port 0 selects a free port.
 
         Raises:
             HostEnvironmentError: The server cannot listen at that address.
         """
         try:
-            port = await self._port(policy).listen(host, port, tls)
+            port = await self._create_listener(policy).listen(host, port, tls)
         except OSError as error:
             await self.stop()
-            raise cannot_listen(f"{host}:{port}", "the API", "--listen", error) from error
+            raise listen_error(f"{host}:{port}", "the API", "--listen", error) from error
         return f"{host}:{port}"
 
-    async def start_local(self, path: Path, policy: Door) -> None:
+    async def start_local(self, path: Path, policy: ListenerPolicy) -> None:
         """Also listen on a Unix socket that only this user can open. Call this after `start`.
 
         Raises:
@@ -59,11 +59,11 @@ class ApiServer:
         temporary_path = path.with_suffix(".new")  # The final path appears only once the socket listens.
         try:
             temporary_path.unlink(missing_ok=True)  # A peer that was killed here may have left the file.
-            await self._port(policy).listen_local(temporary_path)
-            show_socket(temporary_path, path)
-            self._local = path
+            await self._create_listener(policy).listen_unix(temporary_path)
+            publish_socket(temporary_path, path)
+            self._socket_path = path
         except OSError as error:
-            raise MachineUnusable(f"cannot listen on {path}: {error.strerror or error}") from error
+            raise HostEnvironmentError(f"cannot listen on {path}: {error.strerror or error}") from error
         finally:
             temporary_path.unlink(missing_ok=True)
 
@@ -71,28 +71,30 @@ class ApiServer:
         """End the event streams, give requests in progress a few seconds to finish, and close all listeners."""
         self._context.closing.set()
         # Remove the socket before closing the port, because the next peer on that port creates one of the same name.
-        if self._local is not None:
-            hide_socket(self._local)
-            self._local = None
-        await asyncio.gather(*(listener.close() for listener in self._ports))
+        if self._socket_path is not None:
+            unpublish_socket(self._socket_path)
+            self._socket_path = None
+        await asyncio.gather(*(listener.close() for listener in self._listeners))
 
-    def _port(self, policy: Door) -> HttpPort:
+    def _create_listener(self, policy: ListenerPolicy) -> HttpServer:
         """Return a new listener that serves all routes under the given policy."""
-        listener = HttpPort(problems)
-        self._ports.append(listener)
+        listener = HttpServer(problem_middleware)
+        self._listeners.append(listener)
         context = self._context
-        guard = Guard(context.services, context.clock, self._failures, self._times, policy, listener.remember)
+        guard = Guard(
+            context.services, context.clock, self._auth_failures, self._fair_queue, policy, listener.mark_authenticated
+        )
         for route in ROUTES:
-            handler = guard.guarded(route.role, partial(route.handler, self._context), scraped=route.scraped)
+            handler = guard.protect(route.role, partial(route.handler, self._context), scraped=route.scraped)
             # aiohttp's default pattern excludes braces, but a metric's labels are written in them.
             listener.router.add_route(route.method, route.path.replace("}", ":[^/]+}"), handler)
         return listener
 
 
-def cannot_listen(address: str, service: str, option: str, error: OSError) -> MachineUnusable:
+def listen_error(address: str, service: str, option: str, error: OSError) -> HostEnvironmentError:
     """Return the error for a service that cannot listen at the address from a command-line option."""
-    reason = _REASONS.get(error.errno or 0) or error.strerror or str(error)
-    return MachineUnusable(
+    reason = _LISTEN_ERROR_REASONS.get(error.errno or 0) or error.strerror or str(error)
+    return HostEnvironmentError(
         f"cannot listen on {address} for {service}: {reason}",
         hint=f"choose another address with {option}, or stop the program that has it",
         details={"address": address},

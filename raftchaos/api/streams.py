@@ -12,14 +12,14 @@ from typing import Any
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.api.callers import is_good
+from raftchaos.api.callers import has_valid_credentials
 from raftchaos.api.context import Context
-from raftchaos.core.callers import CALLER, caller_share
-from raftchaos.core.service_records import LAST_NUMBER, EventId, Gap
-from raftchaos.model.event_stream import Message, encode, heartbeat
+from raftchaos.core.callers import CALLER, caller_queue_class
+from raftchaos.core.service_records import LAST_EVENT_NUMBER, EventGap, EventId
+from raftchaos.model.event_stream import ServerSentEvent, encode, heartbeat
 from raftchaos.model.events import Event
 
-LOOK_AROUND = 1.0
+IDLE_CHECK_INTERVAL_SECONDS = 1.0
 """The interval at which an idle stream checks that its client is still connected and authorized."""
 
 
@@ -30,40 +30,44 @@ async def events(context: Context, request: web.Request) -> web.StreamResponse:
     becomes invalid, or when the server stops.
     """
     last_event_id = request.headers.get("Last-Event-ID") or request.query.get("after")
-    after = EventId.parse(last_event_id) if last_event_id else EventId(context.services.applied_index, LAST_NUMBER)
-    with context.streams.taken(limits.EVENT_STREAMS, caller_share(), partial(_cut, request)):
-        return await _serve(context, request, after)
+    after = (
+        EventId.parse(last_event_id) if last_event_id else EventId(context.services.applied_index, LAST_EVENT_NUMBER)
+    )
+    with context.stream_slots.acquire(
+        limits.MAX_EVENT_STREAMS, caller_queue_class(), partial(_abort_connection, request)
+    ):
+        return await _serve_stream(context, request, after)
 
 
-def _cut(request: web.Request) -> None:
+def _abort_connection(request: web.Request) -> None:
     if request.transport is not None:
         request.transport.abort()
 
 
-async def _serve(context: Context, request: web.Request, after: EventId) -> web.StreamResponse:
+async def _serve_stream(context: Context, request: web.Request, after: EventId) -> web.StreamResponse:
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store"})
     async with aclosing(context.services.events(after)) as source:
         try:
             await response.prepare(request)
-            await _write(response, heartbeat(str(after)))  # Tell the client at once where the stream starts.
-            async with aclosing(_paced(context, request, source, after)) as chunks:
+            await _write_chunk(response, heartbeat(str(after)))  # Tell the client at once where the stream starts.
+            async with aclosing(_stream_chunks(context, request, source, after)) as chunks:
                 async for chunk in chunks:
-                    await _write(response, chunk)
+                    await _write_chunk(response, chunk)
             await response.write_eof()
         except (ConnectionError, TimeoutError):
             # The client is gone or too slow. It can resume from its last id at any peer.
             response.force_close()
-            _cut(request)
+            _abort_connection(request)
     return response
 
 
-async def _write(response: web.StreamResponse, chunk: bytes) -> None:
-    async with asyncio.timeout(limits.EVENT_STREAM_WRITE):
+async def _write_chunk(response: web.StreamResponse, chunk: bytes) -> None:
+    async with asyncio.timeout(limits.SSE_WRITE_TIMEOUT):
         await response.write(chunk)
 
 
-async def _paced(
-    context: Context, request: web.Request, source: AsyncGenerator[Event | Gap, None], position: EventId
+async def _stream_chunks(
+    context: Context, request: web.Request, source: AsyncGenerator[Event | EventGap, None], position: EventId
 ) -> AsyncGenerator[bytes, None]:
     """Yield the encoded events that match the request, any gaps, and heartbeats while the stream is idle."""
     task = request.query.get("task")
@@ -71,14 +75,16 @@ async def _paced(
     loop = asyncio.get_running_loop()
     last_write_at = loop.time()
     closing = asyncio.ensure_future(context.closing.wait())
-    next_event: asyncio.Future[Event | Gap] | None = None
+    next_event: asyncio.Future[Event | EventGap] | None = None
     try:
         while request.transport is not None and not request.transport.is_closing():
             if next_event is None:
                 next_event = asyncio.ensure_future(anext(source))
             futures: set[asyncio.Future[Any]] = {next_event, closing}
-            await asyncio.wait(futures, timeout=LOOK_AROUND, return_when=asyncio.FIRST_COMPLETED)
-            if closing.done() or not (caller is None or is_good(caller, context.services.state, context.clock)):
+            await asyncio.wait(futures, timeout=IDLE_CHECK_INTERVAL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            if closing.done() or not (
+                caller is None or has_valid_credentials(caller, context.services.state, context.clock)
+            ):
                 return
             if next_event.done():
                 try:
@@ -86,11 +92,11 @@ async def _paced(
                 except StopAsyncIteration:
                     return
                 next_event = None
-                position = event.before if isinstance(event, Gap) else EventId(event.index, event.number)
-                if isinstance(event, Gap) or task is None or event.task == task:
-                    yield encode(_message(event))
+                position = event.before if isinstance(event, EventGap) else EventId(event.index, event.number)
+                if isinstance(event, EventGap) or task is None or event.task == task:
+                    yield encode(_to_sse_message(event))
                     last_write_at = loop.time()
-            elif loop.time() - last_write_at >= limits.EVENT_HEARTBEAT:
+            elif loop.time() - last_write_at >= limits.SSE_HEARTBEAT_INTERVAL:
                 yield heartbeat(str(position))
                 last_write_at = loop.time()
     finally:
@@ -100,10 +106,10 @@ async def _paced(
         await asyncio.gather(*pending, return_exceptions=True)
 
 
-def _message(event: Event | Gap) -> Message:
-    if isinstance(event, Gap):
+def _to_sse_message(event: Event | EventGap) -> ServerSentEvent:
+    if isinstance(event, EventGap):
         data = {"type": "gap", "after": str(event.after), "before": str(event.before)}
-        return Message("gap", json.dumps(data), str(event.before))
-    return Message(
+        return ServerSentEvent("gap", json.dumps(data), str(event.before))
+    return ServerSentEvent(
         str(event.type), json.dumps(event.to_dict(), ensure_ascii=False), str(EventId(event.index, event.number))
     )

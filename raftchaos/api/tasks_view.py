@@ -12,17 +12,17 @@ from msgspec import convert
 from msgspec.structs import asdict, replace
 
 from raftchaos.core import reasons
-from raftchaos.core.history import NOT_REACHED, FinishedTask, load, whole, worst
+from raftchaos.core.history import NOT_REACHED, FinishedTask, decode_summary, full_summary, worst_status
 from raftchaos.core.judging.verdict import Conclusion
-from raftchaos.core.planning.estimate import current_step, share_behind
+from raftchaos.core.planning.estimate import completed_fraction, current_step
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
-from raftchaos.core.task_records import AskedFor
+from raftchaos.core.task_records import TaskWithRuns
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.hints import DidYouMean, InspectWith
 from raftchaos.model.api.tasks import (
     AssertionOutcome,
-    BrokeIn,
+    BreachPoint,
     NodeOutcome,
     ProbeOutcome,
     ReasonView,
@@ -32,10 +32,10 @@ from raftchaos.model.api.tasks import (
     TaskRow,
     TaskView,
 )
-from raftchaos.model.explained import explained
-from raftchaos.model.for_people import exploration_for_people, fault_view, findings_for_people
-from raftchaos.model.judged import Judged
-from raftchaos.model.problems import nearest
+from raftchaos.model.explained import explain_run_reason
+from raftchaos.model.for_people import fault_view, redact_exploration, redact_findings
+from raftchaos.model.judged import Evaluation
+from raftchaos.model.problems import closest_match
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.runs import Run, RunStatus
@@ -44,30 +44,33 @@ from raftchaos.model.weak_spots import Exploration, Findings
 
 PENDING = "pending"
 RUNNING = "running"
-NOT_BEGUN = (NOT_REACHED, str(RunStatus.SKIPPED))  # The statuses of steps that a finished task never started.
-FAILED = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
+NOT_STARTED_STATUSES = (
+    NOT_REACHED,
+    str(RunStatus.SKIPPED),
+)  # The statuses of steps that a finished task never started.
+FAILED_STATUSES = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
 
 
 def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
     """Return the view of a task, with its steps and runs. Raise NotFound for an unknown id."""
     if task in state.tasks:
-        return _task_view(state.tasks[task], state.runs_of(task), now_ms)
+        return _unfinished_view(state.tasks[task], state.runs_of(task), now_ms)
     if task in state.finished:
-        return _ended_view(load(state.finished[task]), now_ms)
-    similar_id = nearest(task, [*state.tasks, *reversed(state.finished)])
+        return _summary_view(decode_summary(state.finished[task]), now_ms)
+    similar_id = closest_match(task, [*state.tasks, *reversed(state.finished)])
     hint = DidYouMean(task, (similar_id,)) if similar_id else InspectWith("raftchaos task list", "the tasks")
     raise NotFound(f"there is no task {task[:100]!r}", hint=hint)
 
 
-def ended_task(summary: FinishedTask, submission: AskedFor | None, now_ms: int) -> TaskView:
+def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, now_ms: int) -> TaskView:
     """Return the view of a finished task. A node's record of the submission fills in what the summary omits."""
     if submission is None:
-        return _ended_view(summary, now_ms)
+        return _summary_view(summary, now_ms)
     task = submission.task
     conclusion = Conclusion(summary.status, summary.verdict, summary.explanation)
     progress = Progress(task, list(submission.runs))
-    view = _ended_view(whole(progress, conclusion, summary.judged, summary.ended_ms), now_ms)
-    steps = zip(_task_view(task, submission.runs, now_ms).steps, view.steps, strict=True)
+    view = _summary_view(full_summary(progress, conclusion, summary.judged, summary.ended_ms), now_ms)
+    steps = zip(_unfinished_view(task, submission.runs, now_ms).steps, view.steps, strict=True)
     return replace(
         view,
         description=task.orchestration.description,
@@ -87,7 +90,7 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
     Args:
         after: The id of the last task on the previous page, or "" for the first page.
     """
-    task_ids = _order(state)
+    task_ids = _ordered_task_ids(state)
     if after:
         if after not in task_ids:
             raise UsageError(f"found after={after[:100]!r}, expected the id of a task", hint="begin without `after`")
@@ -101,7 +104,7 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
     return tuple(_rows(state, runs, now_ms)), next_cursor
 
 
-def _order(state: ClusterState) -> list[str]:
+def _ordered_task_ids(state: ClusterState) -> list[str]:
     unfinished = sorted(state.tasks.values(), key=lambda task: (-task.submitted_ms, task.id))
     return [*(task.id for task in unfinished), *reversed(state.finished)]
 
@@ -109,10 +112,14 @@ def _order(state: ClusterState) -> list[str]:
 def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Iterator[TaskRow]:
     for task, task_runs in runs.items():
         unfinished = state.tasks.get(task)
-        yield _row(unfinished, task_runs, now_ms) if unfinished else _ended_row(load(state.finished[task]))
+        yield (
+            _unfinished_row(unfinished, task_runs, now_ms)
+            if unfinished
+            else _summary_row(decode_summary(state.finished[task]))
+        )
 
 
-def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
+def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
     """Return the view of an unfinished task, with all its steps and runs."""
     by_step: dict[int, list[Run]] = {}
     for run in runs:
@@ -133,32 +140,32 @@ def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         )
         for index, step in enumerate(task.orchestration.steps)
     ]
-    view = TaskView(**asdict(_row(task, runs, now_ms)), steps=tuple(steps), now_ms=now_ms)
-    return _with_search(view, task.orchestration.explore, task.searched.findings)
+    view = TaskView(**asdict(_unfinished_row(task, runs, now_ms)), steps=tuple(steps), now_ms=now_ms)
+    return _with_exploration(view, task.orchestration.explore, task.searched.findings)
 
 
-def _with_search(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
+def _with_exploration(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
     if exploration is None:
         return view
-    if exploration.one_by_one:
+    if exploration.is_sequential:
         # Hide the runs of nodes that have none of the fault set's proxies. They did not take part, and showing them
         # would suggest that a condition had failed.
         steps = tuple(
-            replace(step, runs=tuple(run for run in step.runs if run.reason != reasons.NOT_WANTED))
+            replace(step, runs=tuple(run for run in step.runs if run.reason != reasons.CONDITION_FALSE))
             for step in view.steps
         )
         view = replace(view, steps=steps)
-    return replace(view, exploration=exploration_for_people(exploration), findings=findings_for_people(findings))
+    return replace(view, exploration=redact_exploration(exploration), findings=redact_findings(findings))
 
 
 def _step_status(runs: Sequence[Run]) -> str:
     """Return `pending`, `running`, or the worst status among a step's runs once they have all ended."""
     if not runs:
         return PENDING
-    return RUNNING if any(not run.ended for run in runs) else worst(list(runs))
+    return RUNNING if any(not run.ended for run in runs) else worst_status(list(runs))
 
 
-def _ended_view(task: FinishedTask, now_ms: int) -> TaskView:
+def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
     """Return the view of a finished task from its summary. Fields that the summary omits are empty or 0."""
     steps = [
         StepView(
@@ -174,17 +181,17 @@ def _ended_view(task: FinishedTask, now_ms: int) -> TaskView:
             pods=step.pods,
             index=step.index,
             status=step.status,
-            runs=tuple(_run_view(task.whole_run(run)) for run in task.runs if run.id.step == step.index),
+            runs=tuple(_run_view(task.expand_run(run)) for run in task.runs if run.id.step == step.index),
             effects=step.effects,
         )
         for step in task.steps
     ]
-    view = TaskView(**asdict(_ended_row(task)), steps=tuple(steps), now_ms=now_ms)
-    return _with_search(view, task.exploration, task.findings)
+    view = TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms)
+    return _with_exploration(view, task.exploration, task.findings)
 
 
-def _ended_row(task: FinishedTask) -> TaskRow:
-    started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_BEGUN]
+def _summary_row(task: FinishedTask) -> TaskRow:
+    started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_STARTED_STATUSES]
     started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
     steps_omitted = "steps" in task.shed  # Without all steps, their count is unknown.
     return TaskRow(
@@ -209,7 +216,7 @@ def _ended_row(task: FinishedTask) -> TaskRow:
         step_count=0 if steps_omitted else len(task.steps),
         current_step=0 if steps_omitted else max(started_step_numbers, default=0),
         progress=1.0,
-        failed_steps=tuple(step.name for step in task.steps if step.status in FAILED),
+        failed_steps=tuple(step.name for step in task.steps if step.status in FAILED_STATUSES),
         nodes={name: NodeOutcome(**asdict(node)) for name, node in task.nodes.items()},
         outcomes=task.outcomes,
         nodes_omitted=task.nodes_omitted,
@@ -225,7 +232,7 @@ def reason_view(reason: AnyReason) -> ReasonView:
     return ReasonView(reason.code, describe(reason, plain=True), reason.facts(), reason.probe_names())
 
 
-def _service_outcome(evaluation: Judged) -> ServiceOutcome:
+def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
     return ServiceOutcome(
         clients=describe(evaluation.clients),
         recovered_ms=evaluation.recovered_ms,
@@ -242,12 +249,12 @@ def _service_outcome(evaluation: Judged) -> ServiceOutcome:
     )
 
 
-def _broke_in(evaluation: Judged) -> BrokeIn | None:
-    return convert(evaluation.broke_in, BrokeIn | None, from_attributes=True)
+def _broke_in(evaluation: Evaluation) -> BreachPoint | None:
+    return convert(evaluation.broke_in, BreachPoint | None, from_attributes=True)
 
 
-def _row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
-    failed_step_indexes = {run.id.step for run in runs if run.status in FAILED}
+def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
+    failed_step_indexes = {run.id.step for run in runs if run.status in FAILED_STATUSES}
     return TaskRow(
         id=task.id,
         name=task.orchestration.name,
@@ -261,7 +268,7 @@ def _row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=task.targets,
         max_nodes=task.max_nodes,
-        disarmed=tuple(task.orchestration.disarmed),
+        disarmed=tuple(task.orchestration.disarmed_safety_nets),
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
         recovering_ms=task.recovering_ms,
@@ -269,7 +276,7 @@ def _row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         deadline_ms=task.deadline_ms,
         step_count=len(task.orchestration.steps),
         current_step=current_step(task, runs),
-        progress=round(share_behind(task, runs, now_ms), 4),
+        progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,
         broke_in=_broke_in(task.judged),
@@ -291,5 +298,5 @@ def _run_view(run: Run) -> RunView:
         duration_seconds=run.duration_seconds,
         reason=run.reason,
         effects=run.effects,
-        why=explained(run.reason),
+        why=explain_run_reason(run.reason),
     )

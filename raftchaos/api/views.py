@@ -9,22 +9,22 @@ from typing import TypedDict
 from msgspec.structs import asdict
 
 from raftchaos._version import VERSION
-from raftchaos.core.answers import listing
-from raftchaos.core.counting import counted, nodes_of
+from raftchaos.core.answers import join_names
+from raftchaos.core.counting import nodes_of, runs_in_blast_radius
 from raftchaos.core.interfaces import ReplicaStatus
-from raftchaos.core.measures.health import SICK
+from raftchaos.core.measures.health import MIN_HEALTHY_SCORE
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.core.state import ClusterState
 from raftchaos.model.api.analytics import HealthScore
-from raftchaos.model.api.cluster import HaltView, NodeCounts, NodeView, Notices, Status
+from raftchaos.model.api.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NoticeCounts
 from raftchaos.model.api.faults import FaultTypeView, ProxyView
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.schemas import schema_of
 
 
-def staleness(status: ReplicaStatus) -> str:
+def staleness_reason(status: ReplicaStatus) -> str:
     """Return the reason why this peer's state may be out of date, or "" if there is no sign of that."""
     if not status.quorum.has_quorum or status.leader is None:
         message = no_quorum_message(status)
@@ -47,7 +47,7 @@ def envelope(index: int, stale_reason: str) -> EnvelopeFields:
     return {"index": index, "stale": bool(stale_reason), "stale_reason": stale_reason}
 
 
-def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Status:
+def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> ClusterStatus:
     """Return the status of this peer and its cluster."""
     replica = services.status()
     state = services.state
@@ -57,8 +57,8 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Stat
     local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
     node = state.nodes.get(services.name)
-    nodes_with_faults = sorted(nodes_of(counted(state)))
-    return Status(
+    nodes_with_faults = sorted(nodes_of(runs_in_blast_radius(state)))
+    return ClusterStatus(
         name=services.name,
         version=VERSION,
         cluster=services.cluster,
@@ -71,15 +71,15 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Stat
         observers=replica.observers,
         ready=health.ready,
         reasons=health.reasons,
-        confirmed_ms=int(services.confirmed * 1000),
+        confirmed_ms=int(services.last_confirmed_at * 1000),
         halted=bool(halts),
         halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
-        unsafe=tuple(_unsafe(state, replica, nodes_with_faults, halted=bool(halts), score=score)),
+        unsafe=tuple(_unsafe_reasons(state, replica, nodes_with_faults, halted=bool(halts), score=score)),
         faulty=tuple(nodes_with_faults),
         nodes=node_counts(state),
         tasks_unfinished=len(state.tasks),
         tasks_finished=len(state.finished),
-        notices=Notices(len(state.notices), state.notices_dropped),
+        notices=NoticeCounts(len(state.notices), state.notices_dropped),
         active_faults=tuple(services.active_faults()),
         commit_index=replica.commit_index,
         last_term=replica.last_term,
@@ -89,7 +89,7 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Stat
     )
 
 
-def _unsafe(
+def _unsafe_reasons(
     state: ClusterState,
     replica: ReplicaStatus,
     nodes_with_faults: list[str],
@@ -109,20 +109,20 @@ def _unsafe(
     if halted:
         yield "a halt is in force"
     if has_quorum:  # Without a quorum these facts are outdated, since all faults end by themselves.
-        yield from _busy(state, nodes_with_faults)
-    if score is not None and score.score is not None and score.score < SICK:
+        yield from _ongoing_disruptions(state, nodes_with_faults)
+    if score is not None and score.score is not None and score.score < MIN_HEALTHY_SCORE:
         yield f"the health of {score.target} is {score.score:.0f} of 100"
 
 
-def _busy(state: ClusterState, nodes_with_faults: list[str]) -> Iterator[str]:
+def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> Iterator[str]:
     """Yield descriptions of the failed nodes, unfinished experiments and active faults in the cluster."""
     failed_nodes = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
     if failed_nodes:
-        yield f"failed: {listing(failed_nodes)}"
+        yield f"failed: {join_names(failed_nodes)}"
     if state.tasks:
         yield f"{len(state.tasks)} experiment{' is' if len(state.tasks) == 1 else 's are'} under way"
     if nodes_with_faults:
-        yield f"faults are active at {listing(nodes_with_faults)}"
+        yield f"faults are active at {join_names(nodes_with_faults)}"
 
 
 def node_counts(state: ClusterState) -> NodeCounts:
@@ -137,7 +137,7 @@ def node_counts(state: ClusterState) -> NodeCounts:
 def nodes_view(services: PeerServices, state: ClusterState) -> tuple[NodeView, ...]:
     """Return the views of all nodes, sorted by name."""
     replica = services.status()
-    replication_lag = services.behind()
+    replication_lag = services.replication_lag()
     live_runs: dict[str, list[str]] = {}
     for run_id in sorted(state.runs):
         if state.runs[run_id].live:
@@ -154,7 +154,7 @@ def node_view(services: PeerServices, state: ClusterState, node: Node, envelope_
         str(run_id)
         for run_id in sorted(run_id for run_id, run in state.runs.items() if run.node == node.name and run.live)
     ]
-    return _node_view(node, live_runs, services.status(), services.behind(), envelope_fields)
+    return _node_view(node, live_runs, services.status(), services.replication_lag(), envelope_fields)
 
 
 def _node_view(

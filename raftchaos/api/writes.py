@@ -12,26 +12,26 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.api.context import Context, answer, written
-from raftchaos.api.reads import no_node
-from raftchaos.api.requests import body_of, task_id
+from raftchaos.api.context import Context, await_write, json_response
+from raftchaos.api.reads import node_not_found
+from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.api.tasks_view import find_task
 from raftchaos.api.views import node_view, proxy_view
 from raftchaos.core.callers import CALLER, Caller, caller_key
 from raftchaos.core.commands import ApproveTask, CancelTask, DrainNode, PauseTask, ResumeTask
-from raftchaos.core.planning.preview import foretell, told
+from raftchaos.core.planning.preview import dry_run_from_plain, pack_dry_run_state
 from raftchaos.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
 from raftchaos.hints import RunCommand
-from raftchaos.identity.tokens import proves
-from raftchaos.model.api.cluster import HaltBody, JoinBody, Removed, ResumeAnswer, ResumeBody
+from raftchaos.identity.tokens import verify_join_proof
+from raftchaos.model.api.cluster import HaltBody, JoinBody, RemovalAnswer, ResumeAnswer, ResumeBody
 from raftchaos.model.api.faults import ProxyBody
-from raftchaos.model.api.parts import Nothing
-from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, Refusal, TaskBody
+from raftchaos.model.api.parts import EmptyBody
+from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RefusalView, TaskBody
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.roles import Role
 from raftchaos.model.schedules import Schedule
 
-SOURCE: Final = "request"
+DOCUMENT_SOURCE: Final = "request"
 """The name by which validation errors refer to a submitted document."""
 
 
@@ -40,118 +40,120 @@ async def submit(context: Context, request: web.Request) -> web.StreamResponse:
 
     If the request has no id, the peer generates one, and the request cannot be retried safely.
     """
-    body = await body_of(request, TaskBody)
-    requested_id = task_id(body.id) if body.id else ""
-    orchestration, schedule = await resolved(context, body)
+    body = await parse_body(request, TaskBody)
+    requested_id = validate_task_id(body.id) if body.id else ""
+    orchestration, schedule = await resolve_submission(context, body)
     if schedule is not None:
         raise UsageError("the document has a schedule, so it does not run now", hint="POST /schedules takes it")
-    return await accepted(context, requested_id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration)
+    return await submit_and_respond(
+        context, requested_id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration
+    )
 
 
-async def accepted(context: Context, task: str, orchestration: ResolvedOrchestration) -> web.StreamResponse:
+async def submit_and_respond(context: Context, task: str, orchestration: ResolvedOrchestration) -> web.StreamResponse:
     """Submit an experiment under the given task id, and return the task (201 if it is new, otherwise 200)."""
     state = context.services.state
     already_exists = task in state.tasks or task in state.finished
     if not already_exists:
-        orchestration = await context.services.with_pods(orchestration)
-    await context.services.check(task, orchestration)
-    await written(context, context.services.submit(task, orchestration))
-    return _task(context, task, status=200 if already_exists else 201)
+        orchestration = await context.services.resolve_pods(orchestration)
+    await context.services.check_targets(task, orchestration)
+    await await_write(context, context.services.submit(task, orchestration))
+    return _task_response(context, task, status=200 if already_exists else 201)
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     """Show what an experiment would do now (a dry run). The nodes are consulted only for operators."""
-    orchestration, _ = await resolved(context, await body_of(request, PreviewBody))
+    orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
     caller = CALLER.get()
     pod_lookup_error = None
     is_operator = caller is not None and caller.allows(Role.OPERATOR)  # Peers may run their checks as root.
     try:
         if is_operator:
-            orchestration = await context.services.with_pods(orchestration)
-        elif orchestration.in_pods:
+            orchestration = await context.services.resolve_pods(orchestration)
+        elif orchestration.targets_pods:
             raise Refused("only an operator can look up pods", hint="use a token with the role operator")
     except Refused as error:
         pod_lookup_error = error
-    planning_state = told(context.services.state)
-    view = await context.reader.read(
-        caller_key(), PreviewAnswer, foretell, planning_state, orchestration, context.now_ms()
+    planning_state = pack_dry_run_state(context.services.state)
+    view = await context.validator_pool.run_in_worker(
+        caller_key(), PreviewAnswer, dry_run_from_plain, planning_state, orchestration, context.now_ms()
     )
     if pod_lookup_error is not None:
         view = replace(view, accepted=False, refusals=(_refusal(pod_lookup_error),))
     if view.accepted and is_operator:
         try:
-            actions_by_step = await context.services.check("", orchestration)
+            actions_by_step = await context.services.check_targets("", orchestration)
             steps = [
                 replace(step, deeds=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
             ]
             view = replace(view, steps=tuple(steps) or view.steps, asked=True)
         except Refused as error:
             view = replace(view, accepted=False, refusals=(*view.refusals, _refusal(error)))
-    return answer(replace(view, **context.index))
+    return json_response(replace(view, **context.write_envelope))
 
 
-def _refusal(error: Refused) -> Refusal:
-    return Refusal(error.spec.code, str(error), str(error.hint))
+def _refusal(error: Refused) -> RefusalView:
+    return RefusalView(error.spec.code, str(error), str(error.hint))
 
 
 async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
     """Cancel a task and revert its faults."""
-    reason = (await body_of(request, CancelBody)).reason
-    task = _known_task(context, request)
-    await written(context, context.services.decide(CancelTask(task, reason)))
-    return _task(context, task)
+    reason = (await parse_body(request, CancelBody)).reason
+    task = _task_id_from_path(context, request)
+    await await_write(context, context.services.execute(CancelTask(task, reason)))
+    return _task_response(context, task)
 
 
 async def pause(context: Context, request: web.Request) -> web.StreamResponse:
     """Pause a task and revert its faults until it is resumed."""
-    return await _halfway(context, request, PauseTask, "paused")
+    return await _control_unfinished_task(context, request, PauseTask, "paused")
 
 
 async def resume_task(context: Context, request: web.Request) -> web.StreamResponse:
     """Resume a paused task for its remaining time."""
-    return await _halfway(context, request, ResumeTask, "resumed")
+    return await _control_unfinished_task(context, request, ResumeTask, "resumed")
 
 
 async def approve(context: Context, request: web.Request) -> web.StreamResponse:
     """Approve a task that has `safety.requireApproval`. Its submitter cannot approve it."""
-    return await _halfway(context, request, ApproveTask, "approved")
+    return await _control_unfinished_task(context, request, ApproveTask, "approved")
 
 
 async def drain(context: Context, request: web.Request) -> web.StreamResponse:
     """Drain a node, so that it receives no new runs."""
-    await body_of(request, Nothing)
-    return await _drained(context, request.match_info["name"], True)
+    await parse_body(request, EmptyBody)
+    return await _set_drained(context, request.match_info["name"], True)
 
 
 async def undrain(context: Context, request: web.Request) -> web.StreamResponse:
     """Let a drained node receive runs again."""
-    await body_of(request, Nothing)
-    return await _drained(context, request.match_info["name"], False)
+    await parse_body(request, EmptyBody)
+    return await _set_drained(context, request.match_info["name"], False)
 
 
 async def remove_node(context: Context, request: web.Request) -> web.StreamResponse:
     """Remove a node from the cluster. This is refused while the node is alive and has runs."""
     name = request.match_info["name"]
-    await written(context, context.services.remove_node(name))
-    return answer(Removed(name, **context.index))
+    await await_write(context, context.services.remove_node(name))
+    return json_response(RemovalAnswer(name, **context.write_envelope))
 
 
 async def promote(context: Context, request: web.Request) -> web.StreamResponse:
     """Promote an observer to a voter."""
-    await body_of(request, Nothing)
+    await parse_body(request, EmptyBody)
     name = request.match_info["name"]
-    await written(context, context.services.promote_node(name))
-    return _node(context, name)
+    await await_write(context, context.services.promote_node(name))
+    return _node_response(context, name)
 
 
 async def join(context: Context, request: web.Request) -> web.StreamResponse:
     """Add a new peer to the cluster, using a join token."""
-    body = await body_of(request, JoinBody)
+    body = await parse_body(request, JoinBody)
     _check_may_join(context, body)
     if body.token:
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))
-    membership = await written(context, context.services.join(body))
-    return answer(replace(membership, **context.index))
+    membership = await await_write(context, context.services.join(body))
+    return json_response(replace(membership, **context.write_envelope))
 
 
 def _check_may_join(context: Context, body: JoinBody) -> None:
@@ -166,7 +168,9 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
         proof = base64.b64decode(body.proof, validate=True)
     except ValueError:
         proof = b""
-    if join_token is None or not proves(join_token.key, proof, context.services.access.certificate, body.asked()):
+    if join_token is None or not verify_join_proof(
+        join_token.key, proof, context.services.access.certificate, body.signed_fields()
+    ):
         raise Unauthenticated(
             "the join token is unknown, has expired or was revoked",
             hint="make a new one with `raftchaos token create --join` on a peer's machine",
@@ -175,36 +179,36 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
 
 async def halt(context: Context, request: web.Request) -> web.StreamResponse:
     """Revert all faults and start no new ones. This works even without a quorum."""
-    body = await body_of(request, HaltBody)
+    body = await parse_body(request, HaltBody)
     outcome = await context.services.halt(body.reason or "no reason given", body.id)
-    return answer(replace(outcome, **context.index))
+    return json_response(replace(outcome, **context.write_envelope))
 
 
 async def resume(context: Context, request: web.Request) -> web.StreamResponse:
     """Lift the named halts, or all of them."""
-    body = await body_of(request, ResumeBody)
-    lifted_halts = await written(context, context.services.resume(body.halts))
-    return answer(ResumeAnswer(tuple(lifted_halts), **context.index))
+    body = await parse_body(request, ResumeBody)
+    lifted_halts = await await_write(context, context.services.resume(body.halts))
+    return json_response(ResumeAnswer(tuple(lifted_halts), **context.write_envelope))
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
     """Start a proxy. With `certificate` (a path on the node, or `auto`) and `key`, it terminates TLS. `upstream` may be
     `https://…`. With `cluster`, each server that the upstream announces also gets a proxy.
     """
-    body = await body_of(request, ProxyBody)
+    body = await parse_body(request, ProxyBody)
     tls_options = body.certificate, body.key, body.ca, body.client_certificate, body.tls
     proxy = await context.services.add_proxy(body.name, body.listen, body.upstream, *tls_options, cluster=body.cluster)
-    return answer(proxy_view(context.services.name, proxy, context.index), status=201)
+    return json_response(proxy_view(context.services.name, proxy, context.write_envelope), status=201)
 
 
 async def remove_proxy(context: Context, request: web.Request) -> web.StreamResponse:
     """Stop a proxy."""
     name = request.match_info["name"]
     await context.services.remove_proxy(name)
-    return answer(Removed(name, **context.index))
+    return json_response(RemovalAnswer(name, **context.write_envelope))
 
 
-async def resolved(context: Context, body: PreviewBody) -> tuple[ResolvedOrchestration, Schedule | None]:
+async def resolve_submission(context: Context, body: PreviewBody) -> tuple[ResolvedOrchestration, Schedule | None]:
     """Validate and resolve a submitted document, and return its experiment and its schedule, if any.
 
     Raises:
@@ -218,45 +222,47 @@ async def resolved(context: Context, body: PreviewBody) -> tuple[ResolvedOrchest
             "found text in the field 'document', expected the parsed document as a JSON object",
             hint="a client turns YAML into JSON before it sends it",
         )
-    submission = await context.reader.submission(caller_key(), SOURCE, document, body.scenarios)
+    submission = await context.validator_pool.validate_submission(
+        caller_key(), DOCUMENT_SOURCE, document, body.scenarios
+    )
     orchestration = replace(submission.orchestration, mandate=body.mandate)
     schedule = None if submission.schedule is None else replace(submission.schedule, orchestration=orchestration)
     return orchestration, schedule
 
 
-def _known_task(context: Context, request: web.Request) -> str:
+def _task_id_from_path(context: Context, request: web.Request) -> str:
     """Return the task id in the path, without checking that it exists, since this peer may lag behind the log."""
-    return task_id(request.match_info["id"])
+    return validate_task_id(request.match_info["id"])
 
 
-async def _halfway(
+async def _control_unfinished_task(
     context: Context, request: web.Request, command: type[PauseTask | ResumeTask | ApproveTask], past_participle: str
 ) -> web.StreamResponse:
-    await body_of(request, Nothing)
-    task = _known_task(context, request)
+    await parse_body(request, EmptyBody)
+    task = _task_id_from_path(context, request)
     if task in context.services.state.finished:  # The state machine would only report an unknown task.
         status = find_task(context.services.state, task, context.now_ms()).status
         raise Conflict(
             f"the task {task} has ended ({status}), so it cannot be {past_participle}",
             hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task}"),
         )
-    await written(context, context.services.decide(command(task)))
-    return _task(context, task)
+    await await_write(context, context.services.execute(command(task)))
+    return _task_response(context, task)
 
 
-async def _drained(context: Context, name: str, drained: bool) -> web.StreamResponse:
-    await written(context, context.services.decide(DrainNode(name, drained)))
-    return _node(context, name)
+async def _set_drained(context: Context, name: str, drained: bool) -> web.StreamResponse:
+    await await_write(context, context.services.execute(DrainNode(name, drained)))
+    return _node_response(context, name)
 
 
-def _node(context: Context, name: str) -> web.StreamResponse:
+def _node_response(context: Context, name: str) -> web.StreamResponse:
     state = context.services.state
     if name not in state.nodes:
-        raise no_node(name)
-    return answer(node_view(context.services, state, state.nodes[name], context.index))
+        raise node_not_found(name)
+    return json_response(node_view(context.services, state, state.nodes[name], context.write_envelope))
 
 
-def _task(context: Context, task: str, *, status: int = 200) -> web.Response:
+def _task_response(context: Context, task: str, *, status: int = 200) -> web.Response:
     view = find_task(context.services.state, task, context.now_ms())
     headers = {"Location": f"/api/v1/tasks/{task}"}
-    return answer(replace(view, **context.index), status=status, headers=headers)
+    return json_response(replace(view, **context.write_envelope), status=status, headers=headers)

@@ -28,41 +28,41 @@ from contextlib import suppress
 from raftchaos import limits
 from raftchaos.client.access import AccessCalls
 from raftchaos.client.analytics import AnalyticsCalls
-from raftchaos.client.calls import Json, part
+from raftchaos.client.calls import Json, path_segment
 from raftchaos.client.schedules import ScheduleCalls
 from raftchaos.client.tasks import TaskCalls, new_task_id
-from raftchaos.client.transport import ATTEMPT, PREFIX, Reply, Request, Transport
+from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, RelayedResponse, Transport
 from raftchaos.client.ways import Credentials
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.api.cluster import (
+    ClusterStatus,
     HaltAnswer,
     HaltBody,
     JoinAnswer,
     JoinBody,
     Nodes,
     NodeView,
-    Removed,
+    RemovalAnswer,
     ResumeAnswer,
     ResumeBody,
-    Status,
 )
 from raftchaos.model.api.faults import (
     FaultTypes,
     FaultTypeView,
+    ObservedFault,
+    ObservedFaults,
     Proxies,
     ProxyBody,
     ProxyView,
-    SeenFault,
-    SeenFaults,
 )
 
-OTHERS = 1.0
+HALT_GRACE_SECONDS = 1.0
 """The time that a halt waits for the remaining peers after the first has responded."""
-LIVELY = 1.0
+RECENT_RESPONSE_SECONDS = 1.0
 """A peer that responded within this time is assumed to be still responsive."""
-BACKUP = 30.0
+BACKUP_TIMEOUT_SECONDS = 30.0
 """Long enough to transfer a few megabytes over a slow link."""
-MEMBERSHIP = limits.MEMBERSHIP_TIMEOUT + ATTEMPT
+MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
 
 __all__ = ["Client", "Credentials", "Json", "new_task_id"]
 
@@ -86,7 +86,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         self, peers: Iterable[str] = (), *, timeout: float = 10.0, credentials: Credentials | None = None
     ) -> None:
         super().__init__(Transport(peers, timeout, credentials))
-        self._relayed = -math.inf
+        self._last_relayed_at = -math.inf
 
     async def __aenter__(self) -> Client:
         return self
@@ -110,14 +110,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     # ---- Cluster and nodes
 
-    async def status(self, *, peer: str | None = None, strong: bool = False) -> Status:
+    async def status(self, *, peer: str | None = None, strong: bool = False) -> ClusterStatus:
         """Return the status of a peer and its cluster.
 
         Args:
             peer: The peer to query. The default is the first that responds.
             strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
         """
-        return await self._get("/status", Status, peer=peer, strong=strong)
+        return await self._get("/status", ClusterStatus, peer=peer, strong=strong)
 
     async def nodes(self) -> tuple[NodeView, ...]:
         """Return all nodes, sorted by name."""
@@ -125,31 +125,33 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     async def node(self, name: str) -> NodeView:
         """Return a node with its live runs. Raise NotFound for an unknown name."""
-        return await self._get(f"/nodes/{part(name)}", NodeView, fresh=True)
+        return await self._get(f"/nodes/{path_segment(name)}", NodeView, fresh=True)
 
     async def drain(self, name: str) -> NodeView:
         """Drain a node, so that it receives no new runs and its current ones end. Return the node."""
-        return await self._send(f"/nodes/{part(name)}/drain", NodeView)
+        return await self._post(f"/nodes/{path_segment(name)}/drain", NodeView)
 
     async def undrain(self, name: str) -> NodeView:
         """Let a drained node receive runs again. Return the node."""
-        return await self._send(f"/nodes/{part(name)}/undrain", NodeView)
+        return await self._post(f"/nodes/{path_segment(name)}/undrain", NodeView)
 
     async def promote(self, name: str) -> NodeView:
         """Promote an observer to a voter and return it. Raise Refused if there are already enough voters."""
-        return await self._send(f"/nodes/{part(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP)
+        return await self._post(
+            f"/nodes/{path_segment(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS
+        )
 
     async def remove_node(self, name: str) -> None:
         """Remove a node from the cluster. Raise Refused while it is alive and has runs."""
-        await self._delete(f"/nodes/{part(name)}", Removed, attempt_timeout=MEMBERSHIP)
+        await self._delete(f"/nodes/{path_segment(name)}", RemovalAnswer, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def join(self, body: JoinBody) -> JoinAnswer:
         """Add a new peer to the cluster. Raise Conflict if its name belongs to another data directory."""
-        return await self._send("/join", JoinAnswer, body, attempt_timeout=MEMBERSHIP)
+        return await self._post("/join", JoinAnswer, body, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def metrics(self, *, peer: str | None = None) -> str:
         """Return the metrics of a peer in the Prometheus text format."""
-        text: str = await self._transport.call(Request("GET", "/metrics", text=True), peer=peer)
+        text: str = await self._transport.call(ApiRequest("GET", "/metrics", text=True), peer=peer)
         return text
 
     async def backup(self, *, strong: bool = False) -> bytes:
@@ -159,13 +161,15 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
         """
         query = {"consistency": "strong"} if strong else {"atLeast": str(self._transport.index)}
-        request = Request("GET", f"{PREFIX}/backup", query, raw=True)
-        data: bytes = await self._transport.call(request, attempt=BACKUP, timeout=BACKUP)
+        request = ApiRequest("GET", f"{PREFIX}/backup", query, raw=True)
+        data: bytes = await self._transport.call(
+            request, attempt=BACKUP_TIMEOUT_SECONDS, timeout=BACKUP_TIMEOUT_SECONDS
+        )
         return data
 
     # ---- Support for `raftchaos console`
 
-    async def relay(self, method: str, target: str, body: bytes | None) -> Reply:
+    async def relay(self, method: str, target: str, body: bytes | None) -> RelayedResponse:
         """Forward a browser's request to any responsive peer, and return the response.
 
         Args:
@@ -176,29 +180,31 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             RaftchaosError: The peer returned an error.
         """
         loop = asyncio.get_running_loop()
-        if loop.time() - self._relayed > LIVELY:
+        if loop.time() - self._last_relayed_at > RECENT_RESPONSE_SECONDS:
             # Find a responsive peer with a quick request first. A frozen peer would use up the long timeout below.
             await self.status()
-        request = Request(method, target, body=body, relayed=True)
-        reply: Reply = await self._transport.call(request, attempt=MEMBERSHIP, timeout=MEMBERSHIP)
-        self._relayed = loop.time()
+        request = ApiRequest(method, target, body=body, relayed=True)
+        reply: RelayedResponse = await self._transport.call(
+            request, attempt=MEMBERSHIP_TIMEOUT_SECONDS, timeout=MEMBERSHIP_TIMEOUT_SECONDS
+        )
+        self._last_relayed_at = loop.time()
         return reply
 
     async def learn_peers(self) -> None:
         """Add the cluster's other peers to those that the client can fail over to."""
-        self._transport.learn(node.api_address for node in await self.nodes())
+        self._transport.add_peers(node.api_address for node in await self.nodes())
 
     # ---- Halts and faults
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
         """Revert all faults and start no new ones. All known peers are contacted in parallel, and one suffices."""
         body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}")
-        requests = [asyncio.create_task(self._send("/halt", HaltAnswer, body, peer=peer)) for peer in self.peers]
+        requests = [asyncio.create_task(self._post("/halt", HaltAnswer, body, peer=peer)) for peer in self.peers]
         try:
             for request in asyncio.as_completed(requests):
                 with suppress(RaftchaosError):
                     await request
-                    await asyncio.wait(requests, timeout=OTHERS)  # A frozen peer must not delay the result.
+                    await asyncio.wait(requests, timeout=HALT_GRACE_SECONDS)  # A frozen peer must not delay the result.
                     break
         finally:
             for request in requests:
@@ -212,13 +218,13 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeAnswer:
         """Lift the given halts, or all of them. This needs a quorum."""
-        return await self._send("/resume", ResumeAnswer, ResumeBody(None if halts is None else tuple(halts)))
+        return await self._post("/resume", ResumeAnswer, ResumeBody(None if halts is None else tuple(halts)))
 
     async def faults(self) -> tuple[FaultTypeView, ...]:
         """Return the fault types that the peer knows, with their parameters."""
         return (await self._get("/faults", FaultTypes)).faults
 
-    async def active_faults(self, *, peer: str | None = None, node: str = "") -> tuple[SeenFault, ...]:
+    async def active_faults(self, *, peer: str | None = None, node: str = "") -> tuple[ObservedFault, ...]:
         """Return the faults that are actually active on a machine, compared with its undo journal.
 
         Args:
@@ -226,7 +232,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             node: The node whose faults to return. Any peer forwards the request to it.
         """
         target_peer = peer or (None if node else self.peers[0])
-        return (await self._get("/faults/active", SeenFaults, {"node": node}, peer=target_peer)).faults
+        return (await self._get("/faults/active", ObservedFaults, {"node": node}, peer=target_peer)).faults
 
     # ---- Proxies. Each belongs to one peer, so these methods do not fail over.
 
@@ -250,7 +256,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             UsageError: An argument is invalid.
         """
         body = ProxyBody(name, listen, upstream, cluster=cluster, **files)
-        return await self._send("/proxies", ProxyView, body, peer=peer or self.peers[0])
+        return await self._post("/proxies", ProxyView, body, peer=peer or self.peers[0])
 
     async def remove_proxy(self, name: str, *, peer: str | None = None) -> None:
         """Stop a proxy on `peer`, by default the first of the client's peers.
@@ -259,4 +265,4 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             NotFound: The proxy does not exist.
             Refused: The proxy has an active fault.
         """
-        await self._delete(f"/proxies/{part(name)}", Removed, peer=peer or self.peers[0])
+        await self._delete(f"/proxies/{path_segment(name)}", RemovalAnswer, peer=peer or self.peers[0])

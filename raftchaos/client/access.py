@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos import limits
-from raftchaos.client.calls import Calls, part
+from raftchaos.client.calls import ClientBase, path_segment
 from raftchaos.model.api.access import (
     AuditTrail,
     Authorities,
@@ -20,11 +20,11 @@ from raftchaos.model.api.access import (
 )
 
 
-class AccessCalls(Calls):
+class AccessCalls(ClientBase):
     """The methods of `Client` that manage credentials and read the audit trail."""
 
     async def audit(
-        self, *, limit: int = limits.PAGE_DEFAULT, after: int | None = None, peer: str | None = None
+        self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: int | None = None, peer: str | None = None
     ) -> AuditTrail:
         """Return lines of a peer's audit trail, oldest first: those after the index `after`, or else the newest."""
         query = {"limit": str(limit)} | ({} if after is None else {"after": str(after)})
@@ -40,17 +40,17 @@ class AccessCalls(Calls):
 
     async def create_token(self, name: str, role: Role, seconds: float | None = None) -> IssuedToken:
         """Create an API token. Its secret is returned only once. Raise Conflict if the name is in use."""
-        return await self._send("/tokens", IssuedToken, TokenBody(name, role, seconds))
+        return await self._post("/tokens", IssuedToken, TokenBody(name, role, seconds))
 
     async def create_certificate(
         self, name: str, role: Role, request: str, seconds: float | None = None
     ) -> IssuedCertificate:
         """Issue a client certificate for a certificate signing request in PEM format."""
-        return await self._send("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, request, seconds))
+        return await self._post("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, request, seconds))
 
     async def create_join_token(self, *, seconds: float | None = None, single: bool = False) -> IssuedToken:
         """Create a token with which new peers can join the cluster."""
-        return await self._send("/tokens/join", IssuedToken, JoinTokenBody(seconds, single))
+        return await self._post("/tokens/join", IssuedToken, JoinTokenBody(seconds, single))
 
     async def revoke_token(self, token: str) -> str:
         """Revoke a token and return its id.
@@ -62,10 +62,10 @@ class AccessCalls(Calls):
             NotFound: The token does not exist.
             UsageError: `token` has none of these forms.
         """
-        from raftchaos.identity.tokens import id_of
+        from raftchaos.identity.tokens import token_reference
 
-        id_or_name = id_of(token)
-        response = await self._delete(f"/tokens/{part(id_or_name)}", RevokedToken)
+        id_or_name = token_reference(token)
+        response = await self._delete(f"/tokens/{path_segment(id_or_name)}", RevokedToken)
         return id_or_name if response is None else response.revoked
 
     async def authority(self) -> Authorities:
@@ -74,4 +74,4 @@ class AccessCalls(Calls):
 
     async def rotate_authority(self) -> RotatedAuthority:
         """Start to replace the cluster's CA. Raise Refused if the peer does not have the CA's key."""
-        return await self._send("/authority/rotate", RotatedAuthority)
+        return await self._post("/authority/rotate", RotatedAuthority)

@@ -6,9 +6,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.client.calls import Calls, part
-from raftchaos.client.transport import PREFIX, Request
+from raftchaos.client.calls import ClientBase, path_segment
+from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.model.api.analytics import (
+    AnalyticsResponse,
     Anomalies,
     DecompositionAnswer,
     ForecastAnswer,
@@ -16,17 +17,16 @@ from raftchaos.model.api.analytics import (
     ImpactAnswer,
     Insights,
     Metrics,
-    Recorded,
     SeriesAnswer,
     TrendAnswer,
 )
 
-R = TypeVar("R", bound=Recorded)
+R = TypeVar("R", bound=AnalyticsResponse)
 
-_ANSWER_SECONDS = limits.ANALYST_ANSWER + 1.0
+_QUERY_TIMEOUT_SECONDS = limits.ANALYST_QUERY_TIMEOUT + 1.0
 
 
-class AnalyticsCalls(Calls):
+class AnalyticsCalls(ClientBase):
     """The analytics methods of `Client`.
 
     Each peer has its own recording. A method queries `peer`, or else the first peer that responds. Times are in seconds
@@ -35,11 +35,11 @@ class AnalyticsCalls(Calls):
 
     async def anomalies(self, since: float | None = None, *, peer: str | None = None) -> Anomalies:
         """Return the anomalies that were open at `since` or later, by default in the last hour."""
-        return await self._found("/analytics/anomalies", Anomalies, {"since": since}, peer)
+        return await self._query_analytics("/analytics/anomalies", Anomalies, {"since": since}, peer)
 
     async def recorded_metrics(self, *, peer: str | None = None) -> Metrics:
         """Return the names of the recorded metrics."""
-        return await self._found("/analytics/metrics", Metrics, {}, peer)
+        return await self._query_analytics("/analytics/metrics", Metrics, {}, peer)
 
     async def series(
         self,
@@ -52,7 +52,7 @@ class AnalyticsCalls(Calls):
     ) -> SeriesAnswer:
         """Return the recorded values of a metric. Raise NotFound, which lists the metrics, for an unknown name."""
         query = {"start": start, "end": end, "stepSeconds": step}
-        return await self._found(f"/analytics/series/{part(metric)}", SeriesAnswer, query, peer)
+        return await self._query_analytics(f"/analytics/series/{path_segment(metric)}", SeriesAnswer, query, peer)
 
     async def trend(
         self,
@@ -64,7 +64,7 @@ class AnalyticsCalls(Calls):
     ) -> TrendAnswer:
         """Return the trend of a metric. Raise NotFound, which lists the metrics, for an unknown name."""
         query = {"start": start, "end": end}
-        return await self._found(f"/analytics/trends/{part(metric)}", TrendAnswer, query, peer)
+        return await self._query_analytics(f"/analytics/trends/{path_segment(metric)}", TrendAnswer, query, peer)
 
     async def decompose(
         self,
@@ -85,20 +85,22 @@ class AnalyticsCalls(Calls):
             UsageError: The series is too short; the message gives the length that is needed.
         """
         query = {"start": start, "end": end, "stepSeconds": step, "periodSeconds": ",".join(map(str, periods)) or None}
-        return await self._found(f"/analytics/decompositions/{part(metric)}", DecompositionAnswer, query, peer)
+        return await self._query_analytics(
+            f"/analytics/decompositions/{path_segment(metric)}", DecompositionAnswer, query, peer
+        )
 
     async def forecast(self, metric: str, horizon: int | None = None, *, peer: str | None = None) -> ForecastAnswer:
         """Forecast a metric for the next `horizon` minutes."""
         query = {"horizon": horizon}
-        return await self._found(f"/analytics/forecasts/{part(metric)}", ForecastAnswer, query, peer)
+        return await self._query_analytics(f"/analytics/forecasts/{path_segment(metric)}", ForecastAnswer, query, peer)
 
     async def insights(self, *, peer: str | None = None) -> Insights:
         """Return the current predictions, and the accuracy of earlier ones."""
-        return await self._found("/analytics/insights", Insights, {}, peer)
+        return await self._query_analytics("/analytics/insights", Insights, {}, peer)
 
     async def health(self, *, peer: str | None = None) -> HealthAnswer:
         """Return the health score of the last minute, with its factors."""
-        return await self._found("/analytics/health", HealthAnswer, {}, peer)
+        return await self._query_analytics("/analytics/health", HealthAnswer, {}, peer)
 
     async def impact(self, task: str, *, peer: str | None = None) -> ImpactAnswer:
         """Return the impact of a task on latency and errors.
@@ -107,21 +109,23 @@ class AnalyticsCalls(Calls):
             NotFound: The task does not exist.
             Refused: No fault of the task was active.
         """
-        return await self._found(f"/analytics/impact/{part(task)}", ImpactAnswer, {}, peer)
+        return await self._query_analytics(f"/analytics/impact/{path_segment(task)}", ImpactAnswer, {}, peer)
 
-    async def unread(self, path: str, query: Mapping[str, str], *, peer: str, max_bytes: int, timeout: float) -> bytes:
+    async def raw_analytics(
+        self, path: str, query: Mapping[str, str], *, peer: str, max_bytes: int, timeout: float
+    ) -> bytes:
         """Return a peer's undecoded response for a path below `/analytics`, for callers that merge several responses.
 
         The request is not retried. A response of more than `max_bytes` raises TooLarge.
         """
-        request = Request("GET", f"{PREFIX}/analytics/{path}", query, raw=True, most=max_bytes)
-        data: bytes = await self._transport.once(request, peer, timeout)
+        request = ApiRequest("GET", f"{PREFIX}/analytics/{path}", query, raw=True, max_bytes=max_bytes)
+        data: bytes = await self._transport.call_once(request, peer, timeout)
         return data
 
-    async def _found(self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None) -> R:
+    async def _query_analytics(self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None) -> R:
         """Send a query, with enough time for the analyst to fit a model."""
         parameters = {key: str(value) for key, value in query.items() if value is not None}
-        request = Request("GET", PREFIX + path, parameters, answer=response_type)
-        timeout = max(self._transport.timeout, _ANSWER_SECONDS)
-        response: R = await self._transport.call(request, peer=peer, attempt=_ANSWER_SECONDS, timeout=timeout)
+        request = ApiRequest("GET", PREFIX + path, parameters, response_type=response_type)
+        timeout = max(self._transport.timeout, _QUERY_TIMEOUT_SECONDS)
+        response: R = await self._transport.call(request, peer=peer, attempt=_QUERY_TIMEOUT_SECONDS, timeout=timeout)
         return response

@@ -9,30 +9,30 @@ from urllib.parse import quote
 
 import msgspec
 
-from raftchaos.client.transport import ATTEMPT, PREFIX, Request, Transport
+from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, Transport
 from raftchaos.errors import UsageError
-from raftchaos.model.api.cluster import Status
-from raftchaos.model.api.parts import Answer, Body
+from raftchaos.model.api.cluster import ClusterStatus
+from raftchaos.model.api.parts import ApiRequestBody, ApiResponse
 from raftchaos.model.names import is_name
 
 Json = dict[str, Any]
-A = TypeVar("A", bound=Answer)
+A = TypeVar("A", bound=ApiResponse)
 
-READ = 2.5  # Per peer. Even a linearizable read takes at most two seconds.
+READ_TIMEOUT_SECONDS = 2.5  # Per peer. Even a linearizable read takes at most two seconds.
 
 
-def part(name: str) -> str:
+def path_segment(name: str) -> str:
     """Escape a name for use as one segment of a URL path."""
     return quote(name, safe="") or "-"
 
 
-def new_id(name: object) -> str:
+def random_id(name: object) -> str:
     """Return an id made of the name, or `task` if that is not a valid name, and 32 random bits."""
     prefix = name if isinstance(name, str) and is_name(name) else "task"
     return f"{prefix}-{os.urandom(4).hex()}"
 
 
-def _encoded(body: Body | None) -> bytes | None:
+def _encode_body(body: ApiRequestBody | None) -> bytes | None:
     try:
         return None if body is None else msgspec.json.encode(body)
     except UnicodeEncodeError as error:
@@ -41,7 +41,7 @@ def _encoded(body: Body | None) -> bytes | None:
         ) from None
 
 
-class Calls:
+class ClientBase:
     """Typed requests to paths below the API's prefix."""
 
     def __init__(self, transport: Transport) -> None:
@@ -69,22 +69,24 @@ class Calls:
             query["consistency"] = "strong"
         if fresh and self._transport.index:
             query["atLeast"] = str(self._transport.index)
-        request = Request("GET", PREFIX + path, query, answer=response_type)
-        response: A = await self._transport.call(request, peer=peer, attempt=READ)
+        request = ApiRequest("GET", PREFIX + path, query, response_type=response_type)
+        response: A = await self._transport.call(request, peer=peer, attempt=READ_TIMEOUT_SECONDS)
         return response
 
-    async def _send(
+    async def _post(
         self,
         path: str,
         response_type: type[A],
-        body: Body | None = None,
+        body: ApiRequestBody | None = None,
         *,
         peer: str | None = None,
         attempt_timeout: float | None = None,
     ) -> A:
         """Send a POST request and return the decoded response. Each peer gets `attempt_timeout` seconds."""
         response: A = await self._write(
-            Request("POST", PREFIX + path, body=_encoded(body), answer=response_type), peer, attempt_timeout
+            ApiRequest("POST", PREFIX + path, body=_encode_body(body), response_type=response_type),
+            peer,
+            attempt_timeout,
         )
         return response
 
@@ -93,13 +95,15 @@ class Calls:
     ) -> A | None:
         """Send a DELETE request. Return None if an earlier attempt succeeded but its response was lost."""
         response: A | None = await self._write(
-            Request("DELETE", PREFIX + path, answer=response_type), peer, attempt_timeout
+            ApiRequest("DELETE", PREFIX + path, response_type=response_type), peer, attempt_timeout
         )
         return response
 
-    async def _write(self, request: Request, peer: str | None, attempt_timeout: float | None) -> Any:
+    async def _write(self, request: ApiRequest, peer: str | None, attempt_timeout: float | None) -> Any:
         if attempt_timeout and peer is None and len(self._transport.peers) > 1:
             # Find a responsive peer with a quick request first. A frozen peer would use up the long timeout.
-            await self._get("/status", Status)
+            await self._get("/status", ClusterStatus)
         timeout = max(self._transport.timeout, attempt_timeout or 0.0)
-        return await self._transport.call(request, peer=peer, attempt=attempt_timeout or ATTEMPT, timeout=timeout)
+        return await self._transport.call(
+            request, peer=peer, attempt=attempt_timeout or ATTEMPT_TIMEOUT_SECONDS, timeout=timeout
+        )

@@ -17,25 +17,25 @@ from typing import Any, Final, TypeVar
 from raftchaos.address import parse_address
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint, ResponseTooLargeError
 from raftchaos.errors import TooLarge
-from raftchaos.subprocesses.apart import Apart
+from raftchaos.subprocesses.apart import DedicatedThread
 
 T = TypeVar("T")
 
-NO_PEER: Final = "is this the API address of a raftchaos peer?"
+NOT_A_PEER_HINT: Final = "is this the API address of a raftchaos peer?"
 # The delay before the next address of a host name is tried in parallel (RFC 8305).
-_NEXT_ADDRESS: Final = 0.25
-_IDLE: Final = 15.0  # A peer may be about to close a connection that has been idle for longer.
+_HAPPY_EYEBALLS_DELAY_SECONDS: Final = 0.25
+_MAX_IDLE_SECONDS: Final = 15.0  # A peer may be about to close a connection that has been idle for longer.
 
 
 class ConnectError(Exception):
     """The connection could not be established, so nothing was sent. The cause is a network, TLS or timeout error."""
 
 
-class NoAnswer(Exception):
+class IncompleteResponseError(Exception):
     """The connection ended before the response was complete, so the request may or may not have taken effect."""
 
 
-class Connection:
+class PeerConnection:
     """A connection to a peer, for one request at a time.
 
     Every blocking step runs in a thread of its own, so a frozen peer cannot delay requests to other peers. The caller
@@ -45,7 +45,7 @@ class Connection:
     def __init__(self, endpoint: HttpEndpoint) -> None:
         self._http = BlockingConnection(endpoint, timeout=None)
         self._http.auto_open = False  # A thread that starts after `close` must not reconnect.
-        self._thread = Apart("the request")
+        self._thread = DedicatedThread("the request")
         self._http_lock = threading.Lock()
         # A duplicate of the socket, through which `close` interrupts the thread. http.client may close the original
         # at any moment, after which its file descriptor could belong to another connection.
@@ -54,7 +54,7 @@ class Connection:
         """The headers of the last response, with names in lower case."""
 
     @classmethod
-    async def open(cls, endpoint: HttpEndpoint, timeout: float) -> Connection:
+    async def open(cls, endpoint: HttpEndpoint, timeout: float) -> PeerConnection:
         """Connect within `timeout` seconds, including the TLS handshake. Raise ConnectError on failure."""
         connection = cls(endpoint)
         try:
@@ -78,19 +78,19 @@ class Connection:
 
             host, port = parse_address(endpoint.address)
             addresses = await loop.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
-            sock = await start_connection(addresses, happy_eyeballs_delay=_NEXT_ADDRESS)
+            sock = await start_connection(addresses, happy_eyeballs_delay=_HAPPY_EYEBALLS_DELAY_SECONDS)
             self._http.sock = sock
         self._interrupt_socket = sock.dup()
         self._http.use_socket(sock)
         if endpoint.tls is not None:
             await self._run_in_thread(self._http.handshake)
 
-    async def ask(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"") -> int:
+    async def send_request(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"") -> int:
         """Send a request and return the response's status, leaving its body unread. Raise IncompleteResponseError."""
         try:
             response = await self._run_in_thread(self._http.send_request, method, target, headers, body or None)
         except OSError as error:
-            raise NoAnswer(str(error)) from error
+            raise IncompleteResponseError(str(error)) from error
         self.headers = {name.lower(): value for name, value in response.getheaders()}
         return response.status
 
@@ -100,7 +100,7 @@ class Connection:
             while chunk := await self._run_in_thread(self._http.read_chunk):
                 yield chunk
         except OSError as error:
-            raise NoAnswer(str(error)) from error
+            raise IncompleteResponseError(str(error)) from error
 
     async def read(self, max_bytes: int) -> bytes:
         """Return the whole response body.
@@ -112,9 +112,9 @@ class Connection:
         try:
             return await self._run_in_thread(self._http.read_body, max_bytes)
         except ResponseTooLargeError as error:
-            raise TooLarge(str(error), hint=NO_PEER) from error
+            raise TooLarge(str(error), hint=NOT_A_PEER_HINT) from error
         except OSError as error:
-            raise NoAnswer(str(error)) from error
+            raise IncompleteResponseError(str(error)) from error
 
     @property
     def certificate(self) -> bytes:
@@ -144,16 +144,16 @@ class Connection:
         return await self._thread.run(call_with_lock)
 
 
-class Pool:
+class ConnectionPool:
     """Connections that are kept open between requests. A pool may be used again after `close`."""
 
     def __init__(self) -> None:
-        self._idle: dict[HttpEndpoint, list[tuple[float, Connection]]] = {}
+        self._idle: dict[HttpEndpoint, list[tuple[float, PeerConnection]]] = {}
 
     @asynccontextmanager
-    async def connection(self, endpoint: HttpEndpoint, timeout: float) -> AsyncIterator[Connection]:
+    async def connection(self, endpoint: HttpEndpoint, timeout: float) -> AsyncIterator[PeerConnection]:
         """Lend a connection for one request, opening one within `timeout` seconds if needed. Raise ConnectError."""
-        connection = self._take_idle(endpoint) or await Connection.open(endpoint, timeout)
+        connection = self._take_idle(endpoint) or await PeerConnection.open(endpoint, timeout)
         try:
             yield connection
         finally:
@@ -162,10 +162,10 @@ class Pool:
             else:
                 connection.close()
 
-    def _take_idle(self, endpoint: HttpEndpoint) -> Connection | None:
+    def _take_idle(self, endpoint: HttpEndpoint) -> PeerConnection | None:
         while idle_connections := self._idle.get(endpoint):
             idle_since, connection = idle_connections.pop()
-            if connection.is_reusable() and asyncio.get_running_loop().time() - idle_since < _IDLE:
+            if connection.is_reusable() and asyncio.get_running_loop().time() - idle_since < _MAX_IDLE_SECONDS:
                 return connection
             connection.close()
         return None

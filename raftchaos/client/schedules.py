@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from raftchaos.client.calls import Calls, new_id, part
-from raftchaos.model.api.cluster import Removed
+from raftchaos.client.calls import ClientBase, path_segment, random_id
+from raftchaos.model.api.cluster import RemovalAnswer
 from raftchaos.model.api.schedules import FreezeBody, Freezes, FreezeView, Schedules, ScheduleView, TriggerBody
 from raftchaos.model.api.tasks import PreviewBody, TaskView
-from raftchaos.model.mandate import Mandate
+from raftchaos.model.mandate import Impersonation
 
 
-class ScheduleCalls(Calls):
+class ScheduleCalls(ClientBase):
     """The methods of `Client` for schedules and freezes. An unknown name raises NotFound."""
 
     async def save_schedule(
@@ -20,10 +20,10 @@ class ScheduleCalls(Calls):
         document: Mapping[str, Any],
         *,
         scenarios: Sequence[Mapping[str, Any]] = (),
-        mandate: Mandate | None = None,
+        mandate: Impersonation | None = None,
     ) -> ScheduleView:
         """Create or replace the schedule of a `ChaosOrchestration` document. The arguments are those of `submit`."""
-        return await self._send("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
+        return await self._post("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
         """Return all schedules, sorted by name."""
@@ -31,28 +31,28 @@ class ScheduleCalls(Calls):
 
     async def schedule(self, name: str, *, strong: bool = False) -> ScheduleView:
         """Return a schedule with its upcoming and recent start times."""
-        return await self._get(f"/schedules/{part(name)}", ScheduleView, strong=strong, fresh=True)
+        return await self._get(f"/schedules/{path_segment(name)}", ScheduleView, strong=strong, fresh=True)
 
     async def suspend_schedule(self, name: str) -> ScheduleView:
         """Suspend a schedule, so that it starts no tasks."""
-        return await self._send(f"/schedules/{part(name)}/suspend", ScheduleView)
+        return await self._post(f"/schedules/{path_segment(name)}/suspend", ScheduleView)
 
     async def resume_schedule(self, name: str) -> ScheduleView:
         """Resume a schedule. Start times that it missed while suspended are skipped."""
-        return await self._send(f"/schedules/{part(name)}/resume", ScheduleView)
+        return await self._post(f"/schedules/{path_segment(name)}/resume", ScheduleView)
 
     async def trigger_schedule(self, name: str) -> TaskView:
         """Run the experiment of a schedule now, in addition to its regular times. Return the task."""
-        return await self._send(f"/schedules/{part(name)}/trigger", TaskView, TriggerBody(new_id(name)))
+        return await self._post(f"/schedules/{path_segment(name)}/trigger", TaskView, TriggerBody(random_id(name)))
 
     async def delete_schedule(self, name: str) -> None:
         """Delete a schedule. Tasks that it has started continue."""
-        await self._delete(f"/schedules/{part(name)}", Removed)
+        await self._delete(f"/schedules/{path_segment(name)}", RemovalAnswer)
 
     async def freeze(self, from_ms: int, to_ms: int, *, reason: str = "") -> tuple[FreezeView, ...]:
         """Block new tasks during a period, given in milliseconds since the epoch. Return all freezes."""
-        body = FreezeBody(from_ms=from_ms, to_ms=to_ms, reason=reason, id=new_id("freeze"))
-        return (await self._send("/freezes", Freezes, body)).freezes
+        body = FreezeBody(from_ms=from_ms, to_ms=to_ms, reason=reason, id=random_id("freeze"))
+        return (await self._post("/freezes", Freezes, body)).freezes
 
     async def freezes(self) -> tuple[FreezeView, ...]:
         """Return the current and future freezes."""
@@ -60,4 +60,4 @@ class ScheduleCalls(Calls):
 
     async def thaw(self, freeze: str) -> None:
         """Delete the freeze with the given id."""
-        await self._delete(f"/freezes/{part(freeze)}", Removed)
+        await self._delete(f"/freezes/{path_segment(freeze)}", RemovalAnswer)

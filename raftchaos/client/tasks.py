@@ -9,24 +9,30 @@ from contextlib import aclosing
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.client.calls import Calls, Json, new_id, part
-from raftchaos.client.transport import ATTEMPT, PAUSE, PREFIX, Broken, Request
-from raftchaos.client.ways import NotSent
+from raftchaos.client.calls import ClientBase, Json, path_segment, random_id
+from raftchaos.client.transport import (
+    ATTEMPT_TIMEOUT_SECONDS,
+    PREFIX,
+    RETRY_DELAY_SECONDS,
+    ApiRequest,
+    ResponseLostError,
+)
+from raftchaos.client.ways import NotSentError
 from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
-from raftchaos.model.event_stream import Message
-from raftchaos.model.mandate import Mandate
-from raftchaos.model.statuses import FINAL
+from raftchaos.model.event_stream import ServerSentEvent
+from raftchaos.model.mandate import Impersonation
+from raftchaos.model.statuses import FINAL_TASK_STATUSES
 
-LAST_WORDS = 1.0
+FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""
-LOOK_AGAIN = 3.0
+POLL_INTERVAL_SECONDS = 3.0
 """A task is polled after this time without events, because the peer that streams them may be frozen."""
 
 
-class TaskCalls(Calls):
+class TaskCalls(ClientBase):
     """The methods of `Client` for tasks and events."""
 
     async def submit(
@@ -35,7 +41,7 @@ class TaskCalls(Calls):
         *,
         scenarios: Sequence[Mapping[str, Any]] = (),
         task_id: str | None = None,
-        mandate: Mandate | None = None,
+        mandate: Impersonation | None = None,
     ) -> TaskView:
         """Submit an experiment and return its task.
 
@@ -54,7 +60,7 @@ class TaskCalls(Calls):
         """
         task = task_id or new_task_id(document)
         try:
-            return await self._send("/tasks", TaskView, TaskBody(document, list(scenarios), mandate, task))
+            return await self._post("/tasks", TaskView, TaskBody(document, list(scenarios), mandate, task))
         except OutcomeUnknown as error:
             hint = InspectWith(f"raftchaos task show {task}", "whether it was accepted")
             raise OutcomeUnknown(error.message, hint=hint, details={"task": task}) from error
@@ -68,22 +74,22 @@ class TaskCalls(Calls):
         Raises:
             Refused: No node has the complete experiment any longer.
         """
-        body = RerunBody("new" if new_seed else "same", task_id or new_id(task.rpartition("-")[0] or task))
-        return await self._send(f"/tasks/{part(task)}/rerun", TaskView, body)
+        body = RerunBody("new" if new_seed else "same", task_id or random_id(task.rpartition("-")[0] or task))
+        return await self._post(f"/tasks/{path_segment(task)}/rerun", TaskView, body)
 
     async def preview(
         self, document: Mapping[str, Any], *, scenarios: Sequence[Mapping[str, Any]] = ()
     ) -> PreviewAnswer:
         """Return what the experiment would do now and whether it would be accepted, without running it."""
-        return await self._send("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
+        return await self._post("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
 
-    async def tasks(self, *, limit: int = limits.PAGE_DEFAULT, after: str = "") -> Tasks:
+    async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
         """Return a page of tasks, unfinished ones first, then the newest. Pass its `next` as `after` to continue."""
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
         """Return a task with its steps and runs. Raise NotFound for an unknown id."""
-        return await self._get(f"/tasks/{part(task)}", TaskView, strong=strong, fresh=True)
+        return await self._get(f"/tasks/{path_segment(task)}", TaskView, strong=strong, fresh=True)
 
     async def report(self, task: str, *, so_far: bool = False) -> TaskReport:
         """Return the report of a finished task, merged from all nodes that respond.
@@ -93,30 +99,30 @@ class TaskCalls(Calls):
 
         Raises:
             NotFound: The task does not exist.
-            Refused: The task has not ended, and `so_far` is false.
+            Refused: The task has not ended, and `read_unfinished` is false.
         """
-        attempt_timeout = limits.PEERS_PATIENCE + ATTEMPT
+        attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
         query = {"soFar": "true"} if so_far else {}
-        request = Request("GET", f"{PREFIX}/tasks/{part(task)}/report", query, answer=TaskReport)
+        request = ApiRequest("GET", f"{PREFIX}/tasks/{path_segment(task)}/report", query, response_type=TaskReport)
         timeout = max(self._transport.timeout, attempt_timeout)
         report: TaskReport = await self._transport.call(request, attempt=attempt_timeout, timeout=timeout)
         return report
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
         """Cancel a task and revert its faults. Return the task."""
-        return await self._send(f"/tasks/{part(task)}/cancel", TaskView, CancelBody(reason))
+        return await self._post(f"/tasks/{path_segment(task)}/cancel", TaskView, CancelBody(reason))
 
     async def pause(self, task: str) -> TaskView:
         """Pause a task and revert its faults until it is resumed. Return the task."""
-        return await self._send(f"/tasks/{part(task)}/pause", TaskView)
+        return await self._post(f"/tasks/{path_segment(task)}/pause", TaskView)
 
     async def resume_task(self, task: str) -> TaskView:
         """Resume a paused task for its remaining time. Return the task."""
-        return await self._send(f"/tasks/{part(task)}/resume", TaskView)
+        return await self._post(f"/tasks/{path_segment(task)}/resume", TaskView)
 
     async def approve(self, task: str) -> TaskView:
         """Approve a task that another user has submitted, so that it can start. Return the task."""
-        return await self._send(f"/tasks/{part(task)}/approve", TaskView)
+        return await self._post(f"/tasks/{path_segment(task)}/approve", TaskView)
 
     async def wait(
         self, task: str, *, timeout: float | None = None, on_update: Callable[[TaskView], None] | None = None
@@ -131,20 +137,22 @@ class TaskCalls(Calls):
         """
         changed = asyncio.Event()
         async with asyncio.timeout(timeout):
-            view = await self._task_in_time(task)
-            listener = asyncio.create_task(self._listen(task, str(view.index), changed))
+            view = await self._task_with_retries(task)
+            listener = asyncio.create_task(self._signal_changes(task, str(view.index), changed))
             try:
                 while True:
                     if on_update:
                         on_update(view)
-                    if _ended(view):
+                    if _has_ended(view):
                         break
-                    await _first_of(changed, listener)
+                    await _wait_for_change(changed, listener)
                     changed.clear()
-                    view = await self._task_in_time(task)
+                    view = await self._task_with_retries(task)
             finally:
                 listener.cancel()
-                await asyncio.wait([listener], timeout=LAST_WORDS)  # A stuck stream must not delay Ctrl-C.
+                await asyncio.wait(
+                    [listener], timeout=FINAL_EVENTS_TIMEOUT_SECONDS
+                )  # A stuck stream must not delay Ctrl-C.
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
@@ -159,7 +167,7 @@ class TaskCalls(Calls):
         except RaftchaosError:
             return task  # Its field `shed` lists what is missing.
 
-    async def _listen(self, task: str, after: str, changed: asyncio.Event) -> None:
+    async def _signal_changes(self, task: str, after: str, changed: asyncio.Event) -> None:
         """Set `changed` at every event of the task, until the task has ended."""
         async with aclosing(self.watch(task, after=after)) as events:
             async for _ in events:
@@ -170,24 +178,24 @@ class TaskCalls(Calls):
 
         An event of type `gap` means that some events were lost. Call `task` to get the current state.
         """
-        view = await self._task_in_time(task)
+        view = await self._task_with_retries(task)
         if after is None:
             after = str(view.index)
-        ended = _ended(view)
+        ended = _has_ended(view)
         if ended and int(after.partition("-")[0]) >= view.index:
             return
         async with aclosing(self.events(task=task, after=after)) as events:
             while True:
                 # A finished task may have ended before `after`, in which case no further event arrives.
                 try:
-                    async with asyncio.timeout(LAST_WORDS if ended else None):
+                    async with asyncio.timeout(FINAL_EVENTS_TIMEOUT_SECONDS if ended else None):
                         event = await anext(events)
                 except TimeoutError:
                     return
                 yield event
-                if event["type"] == "gap" and _ended(await self._task_in_time(task)):
+                if event["type"] == "gap" and _has_ended(await self._task_with_retries(task)):
                     return
-                if event["type"] == "taskStatus" and event["data"].get("to") in FINAL:
+                if event["type"] == "taskStatus" and event["data"].get("to") in FINAL_TASK_STATUSES:
                     return
 
     async def events(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Json, None]:
@@ -201,7 +209,9 @@ class TaskCalls(Calls):
                 if message.event:
                     yield json.loads(message.data)
 
-    async def messages(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Message, None]:
+    async def messages(
+        self, *, task: str | None = None, after: str | None = None
+    ) -> AsyncGenerator[ServerSentEvent, None]:
         """Yield the same stream as `events`, as undecoded server-sent events.
 
         A message without an event type is a heartbeat, which carries only the current position of the stream.
@@ -211,7 +221,7 @@ class TaskCalls(Calls):
         broken_since = None
         errors_by_peer: dict[str, str] = {}
         while True:
-            peer = self._transport.first
+            peer = self._transport.preferred_peer
             try:
                 async with aclosing(self._transport.stream(task, last_id)) as messages:
                     async for message in messages:
@@ -219,9 +229,9 @@ class TaskCalls(Calls):
                         errors_by_peer.clear()
                         last_id = message.id or last_id
                         if message.event:
-                            self._transport.saw(last_id)
+                            self._transport.record_event_id(last_id)
                         yield message
-            except (NotSent, Broken, Busy) as error:
+            except (NotSentError, ResponseLostError, Busy) as error:
                 broken_since = loop.time() if broken_since is None else broken_since
                 errors_by_peer[peer] = str(error)
                 if (
@@ -230,10 +240,10 @@ class TaskCalls(Calls):
                 ):
                     reasons = "; ".join(errors_by_peer.values())
                     raise Unreachable(f"the event stream broke and no peer responded: {reasons}") from error
-            self._transport.turn(peer)
-            await asyncio.sleep(PAUSE)
+            self._transport.fail_over_from(peer)
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
 
-    async def _task_in_time(self, task: str) -> TaskView:
+    async def _task_with_retries(self, task: str) -> TaskView:
         """Return a task, retrying while no peer responds, so that a wait survives a short outage."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._transport.timeout
@@ -241,28 +251,28 @@ class TaskCalls(Calls):
             try:
                 return await self.task(task)
             except Unreachable:
-                if loop.time() + PAUSE >= deadline:
+                if loop.time() + RETRY_DELAY_SECONDS >= deadline:
                     raise
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
 
 
 def new_task_id(document: Mapping[str, Any]) -> str:
     """Return a new task id, made of the document's name and 32 random bits."""
     metadata = document.get("metadata")
-    return new_id(metadata.get("name") if isinstance(metadata, Mapping) else None)
+    return random_id(metadata.get("name") if isinstance(metadata, Mapping) else None)
 
 
-async def _first_of(changed: asyncio.Event, listener: asyncio.Task[None]) -> None:
+async def _wait_for_change(changed: asyncio.Event, listener: asyncio.Task[None]) -> None:
     """Wait until `changed` is set or the poll interval has passed. Raise the listener's error if it has failed."""
     change = asyncio.create_task(changed.wait())
     try:
         awaited: set[asyncio.Task[Any]] = {change} if listener.done() else {change, listener}
-        await asyncio.wait(awaited, timeout=LOOK_AGAIN, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(awaited, timeout=POLL_INTERVAL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
     finally:
         change.cancel()
     if listener.done():
         listener.result()
 
 
-def _ended(view: TaskView) -> bool:
-    return view.status in FINAL
+def _has_ended(view: TaskView) -> bool:
+    return view.status in FINAL_TASK_STATUSES

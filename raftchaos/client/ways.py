@@ -18,12 +18,12 @@ from msgspec import Struct
 from raftchaos.address import is_loopback, parse_address
 from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
-from raftchaos.identity.local import peers_here, socket_of, was_killed
+from raftchaos.identity.local import find_socket, local_peer_addresses, was_killed
 
-_LISTENS: Final = 0.5  # A local port responds at once.
+_LOCAL_CONNECT_TIMEOUT_SECONDS: Final = 0.5  # A local port responds at once.
 
 
-class NotSent(RaftchaosError):
+class NotSentError(RaftchaosError):
     """The request did not reach a peer, so it certainly had no effect."""
 
     spec = Unreachable.spec
@@ -57,10 +57,10 @@ class Credentials(Struct, frozen=True):
         Raises:
             UsageError: The text is not a token. The message does not quote it, since it may be a secret.
         """
-        from raftchaos.identity.tokens import read_api_token
+        from raftchaos.identity.tokens import parse_api_token
 
         token, _, fingerprint = text.strip().partition("@")
-        if token and read_api_token(token) is None:
+        if token and parse_api_token(token) is None:
             raise UsageError(
                 "found no API token (what was given is not shown: it may be a secret)",
                 hint="give the complete token on one line, as `raftchaos token create` printed it",
@@ -68,14 +68,14 @@ class Credentials(Struct, frozen=True):
         return cls(token, fingerprint, authorities)
 
 
-class Ways:
+class EndpointResolver:
     """A resolver from a peer's address to the endpoint that the client's credentials allow."""
 
     def __init__(self, credentials: Credentials | None) -> None:
         self._credentials = credentials
         self._tls: ssl.SSLContext | None = None
 
-    async def to(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
+    async def resolve(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
         """Return the endpoint of the peer at `HOST:PORT`, and the headers that authenticate the caller.
 
         Raises:
@@ -85,21 +85,23 @@ class Ways:
         credentials = self._credentials
         if credentials is not None and not credentials.insecure and credentials.socket is None:
             headers = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
-            return HttpEndpoint(address, tls=await self._context(address, credentials)), headers
-        socket = socket_of(address) if credentials is None or credentials.insecure else credentials.socket
+            return HttpEndpoint(address, tls=await self._tls_context(address, credentials)), headers
+        socket = find_socket(address) if credentials is None or credentials.insecure else credentials.socket
         if socket is None and credentials is None:
             if was_killed(address):
-                raise NotSent(f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config")
+                raise NotSentError(
+                    f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config"
+                )
             host, port = parse_address(address)
             is_local = is_loopback(host)
             # Users often give the Raft port instead of the API port, so suggest the local peer with the nearest port.
-            local_peers = peers_here() if is_local else []
+            local_peers = local_peer_addresses() if is_local else []
             nearest = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
             suggestion = f"your peer is at {nearest}" if nearest else None
             details = {"meant": nearest} if nearest else {}
-            if is_local and not await _listens(address):
-                raise NotSent(f"{address}: no peer is running there", hint=suggestion, details=details)
-            raise NotSent(
+            if is_local and not await _is_listening(address):
+                raise NotSentError(f"{address}: no peer is running there", hint=suggestion, details=details)
+            raise NotSentError(
                 f"{address} is not a peer of this user, and there is no login for it",
                 hint=suggestion
                 or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
@@ -107,7 +109,7 @@ class Ways:
             )
         return HttpEndpoint(address, unix_socket=socket), {}
 
-    async def _context(self, address: str, credentials: Credentials) -> ssl.SSLContext:
+    async def _tls_context(self, address: str, credentials: Credentials) -> ssl.SSLContext:
         if credentials.context is not None:
             return credentials.context
         if self._tls is None:
@@ -115,23 +117,23 @@ class Ways:
 
             authorities = credentials.authorities.encode()
             if not authorities:
-                authorities = await authorities_of(address, credentials.fingerprint)
+                authorities = await fetch_authority(address, credentials.fingerprint)
             self._tls = client_context(authorities, credentials.certificate)
         return self._tls
 
 
-async def _listens(address: str) -> bool:
+async def _is_listening(address: str) -> bool:
     with contextlib.suppress(OSError):
-        async with asyncio.timeout(_LISTENS):
+        async with asyncio.timeout(_LOCAL_CONNECT_TIMEOUT_SECONDS):
             _, writer = await asyncio.open_connection(*parse_address(address))
         writer.close()
         return True
     return False
 
 
-async def authorities_of(address: str, fingerprint: str) -> bytes:
+async def fetch_authority(address: str, fingerprint: str) -> bytes:
     """Fetch the certificate of the CA with this fingerprint from a peer, without revealing any credentials."""
-    from raftchaos.identity.joining import authority_of
+    from raftchaos.identity.joining import fetch_pinned_ca
 
     if not fingerprint:
         raise Refused(
@@ -139,6 +141,6 @@ async def authorities_of(address: str, fingerprint: str) -> bytes:
             hint="give the complete token, as TOKEN@FINGERPRINT, or `raftchaos login HOST:PORT --ca FILE`",
         )
     try:
-        return await authority_of(*parse_address(address), fingerprint, now=time.time())
+        return await fetch_pinned_ca(*parse_address(address), fingerprint, now=time.time())
     except Unreachable as error:
-        raise NotSent(error.message) from error
+        raise NotSentError(error.message) from error

@@ -63,9 +63,9 @@ class MembershipChanges:
     async def add_voter(self, name: str, address: str, timeout: float) -> None:
         """Add a voter, or promote an observer."""
         voters = self._state.configuration.voters
-        if name not in voters and len(voters) >= limits.VOTERS:
+        if name not in voters and len(voters) >= limits.MAX_VOTERS:
             raise Refused(
-                f"{name} cannot vote: there are {len(voters)} voters, at most {limits.VOTERS} are allowed",
+                f"{name} cannot vote: there are {len(voters)} voters, at most {limits.MAX_VOTERS} are allowed",
                 hint=RunCommand("leave it an observer, or remove a voter first", "raftchaos node remove NAME"),
             )
         await self._add(MemberChange(VOTER_CHANGE, "add", name, address), voters.get(name), timeout)

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from raftchaos import limits
 from raftchaos.consensus.raft.node import RaftNode
-from raftchaos.core.interfaces import Outcome, ReplicaStatus
+from raftchaos.core.interfaces import ProposalResult, ReplicaStatus
 from raftchaos.core.services import no_quorum_hint, no_quorum_message
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
 
@@ -28,7 +28,7 @@ RETRY_DELAY: Final = 0.02
 class _Proposal:
     request_id: str
     command: bytes
-    callers: list[asyncio.Future[Outcome]] = field(default_factory=list)
+    callers: list[asyncio.Future[ProposalResult]] = field(default_factory=list)
     last_attempt: int = 0
     unrefused_attempts: int = 0
     """Attempts that may have entered the log. Without any, a failure is definite."""
@@ -50,21 +50,23 @@ class Proposals:
         self._node = node
         self._status = status
         self._proposals: dict[str, _Proposal] = {}
-        self._deadlines: dict[asyncio.Future[Outcome], float] = {}
+        self._deadlines: dict[asyncio.Future[ProposalResult], float] = {}
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._attempts = 0
         self._closed = False
 
-    async def propose(self, request_id: str, command: bytes, timeout: float) -> Outcome:
+    async def propose(self, request_id: str, command: bytes, timeout: float) -> ProposalResult:
         """Implement `core.interfaces.ReplicatedLog.propose`."""
-        if len(command) > limits.COMMAND:
-            raise Refused(f"the command has {len(command)} bytes, at most {limits.COMMAND} are allowed")
-        if not 0 < len(request_id) <= limits.REQUEST_ID:
-            raise Refused(f"the request id has {len(request_id)} characters, expected 1 to {limits.REQUEST_ID}")
-        if len(self._deadlines) >= limits.PROPOSALS_IN_FLIGHT:
-            raise Busy(f"{limits.PROPOSALS_IN_FLIGHT} writes already wait on this peer")
+        if len(command) > limits.MAX_COMMAND_BYTES:
+            raise Refused(f"the command has {len(command)} bytes, at most {limits.MAX_COMMAND_BYTES} are allowed")
+        if not 0 < len(request_id) <= limits.MAX_REQUEST_ID_LENGTH:
+            raise Refused(
+                f"the request id has {len(request_id)} characters, expected 1 to {limits.MAX_REQUEST_ID_LENGTH}"
+            )
+        if len(self._deadlines) >= limits.MAX_PROPOSALS_IN_FLIGHT:
+            raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes already wait on this peer")
         loop = asyncio.get_running_loop()
-        caller: asyncio.Future[Outcome] = loop.create_future()
+        caller: asyncio.Future[ProposalResult] = loop.create_future()
         self._set_deadline(caller, loop.time() + timeout)
         proposal = self._proposals.setdefault(request_id, _Proposal(request_id, command))
         proposal.callers.append(caller)
@@ -88,7 +90,7 @@ class Proposals:
 
     # Deadlines. One timer serves all callers, because a timer for each would cost as much as the write itself.
 
-    def _set_deadline(self, caller: asyncio.Future[Outcome], deadline: float) -> None:
+    def _set_deadline(self, caller: asyncio.Future[ProposalResult], deadline: float) -> None:
         self._deadlines[caller] = deadline
         if self._deadline_timer is None or deadline < self._deadline_timer.when():
             self._start_deadline_timer(deadline)
@@ -171,7 +173,7 @@ class Proposals:
             proposal.unrefused_attempts -= 1
             self._retry_later(proposal)
 
-    def on_applied(self, request_id: str, outcome: Outcome) -> None:
+    def on_applied(self, request_id: str, outcome: ProposalResult) -> None:
         """Answer the callers of a command that this peer has applied."""
         proposal = self._proposals.pop(request_id, None)
         if proposal is not None:

@@ -38,7 +38,7 @@ PRIVATE_NAMES: Final = {
     "_onReadonlyNodeDisconnected": "a helper that `Transport` offers to subclasses",
 }
 
-BATCH_BYTES: Final = limits.COMMAND + 64 * 1024
+BATCH_BYTES: Final = limits.MAX_COMMAND_BYTES + 64 * 1024
 """The payload size at which the library ends a message. It exceeds every entry, so that no entry is split."""
 SNAPSHOT_CHUNK_BYTES: Final = 256 * 1024
 _NEVER: Final = 1e9

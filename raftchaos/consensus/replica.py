@@ -22,11 +22,11 @@ from raftchaos.consensus.read_api import Reads
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage.wal import DurableJournal
 from raftchaos.consensus.transport.tcp import TcpNetwork
-from raftchaos.core.interfaces import Entry, LogFigures, Outcome, ReplicaStatus, StateMachine
+from raftchaos.core.interfaces import CommittedEntry, ProposalResult, ReplicaMetrics, ReplicaStatus, StateMachine
 from raftchaos.core.measures.meter import Meter
 from raftchaos.core.services import no_quorum_hint, no_quorum_message
-from raftchaos.errors import MachineUnusable, NoQuorum
-from raftchaos.files import corrupt
+from raftchaos.errors import HostEnvironmentError, NoQuorum
+from raftchaos.files import corruption_error
 
 __all__ = ["Replica", "ReplicaConfig"]
 
@@ -67,7 +67,7 @@ class Replica:
             try:
                 machine.restore(journal.snapshot.state)
             except ValueError as error:
-                raise corrupt(journal.snapshot_path, f"its state is invalid: {error}") from None
+                raise corruption_error(journal.snapshot_path, f"its state is invalid: {error}") from None
 
         self._driver = Driver(self.on_failure, lambda seconds: self.meter.tick_late(seconds))
         journal.run_in_thread = self._driver.run_in_thread
@@ -170,7 +170,7 @@ class Replica:
         """Stop for good, because this replica cannot keep its promises: its disk failed, or an invariant broke."""
         if self.failure is not None:
             return
-        is_self_explanatory = isinstance(error, OSError | MachineUnusable)
+        is_self_explanatory = isinstance(error, OSError | HostEnvironmentError)
         logger.critical("the replica stops: %s", error, exc_info=None if is_self_explanatory else error)
         self.failure = _disk_error(self.config, error) if isinstance(error, OSError) else error
         self._driver.stop()
@@ -242,11 +242,11 @@ class Replica:
         """Return the role, the log positions and the quorum."""
         return status.replica_status(self.node, stopped=self.stopped.is_set(), removed=self.removed)
 
-    def behind(self) -> dict[str, int]:
+    def replication_lag(self) -> dict[str, int]:
         """Return how many committed entries each other member lacks, or nothing unless this peer leads."""
         return {} if self.stopped.is_set() else status.replication_lag(self.node)
 
-    def figures(self) -> LogFigures:
+    def figures(self) -> ReplicaMetrics:
         """Return the measurements for the metrics."""
         return status.log_figures(self.node)
 
@@ -260,14 +260,16 @@ class Replica:
 
     # Writes and reads
 
-    async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
+    async def propose(
+        self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
+    ) -> ProposalResult:
         """Replicate a command through any peer, and wait until this one has applied it."""
         self._check_running()
         return await self._proposals.propose(request_id, command, timeout)
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
         """Append a command only if this peer leads in exactly `term`. It is never forwarded or repeated."""
-        if self.stopped.is_set() or not self.node.state.leads_in(term) or len(command) > limits.COMMAND:
+        if self.stopped.is_set() or not self.node.state.leads_in(term) or len(command) > limits.MAX_COMMAND_BYTES:
             return False
         return self.node.append_command(request_id, command)
 
@@ -350,10 +352,12 @@ class Replica:
         """Schedule a tick."""
         self._driver.wake()
 
-    def apply(self, entry: Entry) -> None:
+    def apply(self, entry: CommittedEntry) -> None:
         """Apply a committed command, and answer the local callers that wait for it."""
         result = self._machine.apply(entry)
-        self._proposals.on_applied(entry.request_id, Outcome(entry.index, result if isinstance(result, dict) else {}))
+        self._proposals.on_applied(
+            entry.request_id, ProposalResult(entry.index, result if isinstance(result, dict) else {})
+        )
 
     def snapshot(self) -> bytes:
         """Return the state after the last applied entry."""
@@ -425,5 +429,5 @@ class Replica:
         self.node.on_message(peer, message)
 
 
-def _disk_error(config: ReplicaConfig, error: OSError) -> MachineUnusable:
-    return MachineUnusable(f"cannot write the Raft log in {config.data_dir}: {error.strerror or error}")
+def _disk_error(config: ReplicaConfig, error: OSError) -> HostEnvironmentError:
+    return HostEnvironmentError(f"cannot write the Raft log in {config.data_dir}: {error.strerror or error}")

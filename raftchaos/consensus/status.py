@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.consensus.transport.handshake import NOT_A_MEMBER, Refusal
-from raftchaos.core.interfaces import LogFigures, ReplicaStatus
+from raftchaos.core.interfaces import ReplicaMetrics, ReplicaStatus
 from raftchaos.model.api.cluster import Quorum
 
 
@@ -49,11 +49,11 @@ def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
     return Quorum(voters, reachable, has_quorum=missing == 0, missing=missing, recovering=recovering)
 
 
-def log_figures(node: RaftNode) -> LogFigures:
+def log_figures(node: RaftNode) -> ReplicaMetrics:
     """Return the measurements for the metrics."""
     state = node.state
     commit_index = max(state.library.commit_index, node.follower.leader_commit_index)
-    return LogFigures(
+    return ReplicaMetrics(
         entries=len(state.journal),
         apply_lag=max(0, commit_index - state.library.applied_index),
         election_timeout=state.timeouts.election_min,

@@ -14,25 +14,31 @@ from weakref import WeakSet
 
 from aiohttp import web
 
-from raftchaos.api.callers import check_site
-from raftchaos.api.console import INDEX, static
-from raftchaos.api.context import answer
-from raftchaos.api.requests import body_of
-from raftchaos.api.server import cannot_listen
+from raftchaos.api.callers import check_same_origin
+from raftchaos.api.console import INDEX_FILE, serve_static_file
+from raftchaos.api.context import json_response
+from raftchaos.api.requests import parse_body
+from raftchaos.api.server import listen_error
 from raftchaos.client import Client
-from raftchaos.console.sessions import Sessions, is_ours
+from raftchaos.console.sessions import Sessions, is_same_user
 from raftchaos.errors import Forbidden, RaftchaosError, Unauthenticated
-from raftchaos.http_server.bodies import data_of
-from raftchaos.http_server.port import HttpPort
-from raftchaos.http_server.problems import problems
-from raftchaos.model.api.access import LinkBody, Opened
+from raftchaos.http_server.bodies import read_body
+from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server.problems import problem_middleware
+from raftchaos.model.api.access import ConsoleLogin, LinkBody
 from raftchaos.model.api.cluster import HaltBody
-from raftchaos.model.event_stream import Message, encode, heartbeat
+from raftchaos.model.event_stream import ServerSentEvent, encode, heartbeat
 
-_API: Final = "/api/v1"
-_KEPT: Final = ("content-type", "content-security-policy", "x-content-type-options", "cache-control", "location")
-_LEARN: Final = 60.0
-_NO_LINK: Final = "run `raftchaos console` again, and open its link in this browser"
+_API_PREFIX: Final = "/api/v1"
+_RELAYED_HEADERS: Final = (
+    "content-type",
+    "content-security-policy",
+    "x-content-type-options",
+    "cache-control",
+    "location",
+)
+_PEER_REFRESH_INTERVAL_SECONDS: Final = 60.0
+_NEW_LINK_HINT: Final = "run `raftchaos console` again, and open its link in this browser"
 
 
 class ConsoleServer:
@@ -41,16 +47,16 @@ class ConsoleServer:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._sessions = Sessions(asyncio.get_running_loop().time)
-        self._ours: WeakSet[asyncio.Transport] = WeakSet()
+        self._verified_connections: WeakSet[asyncio.Transport] = WeakSet()
         # These must be cancelled at shutdown.
         self._streams: WeakSet[asyncio.Task[web.StreamResponse]] = WeakSet()
-        self._port = HttpPort(problems)
+        self._listener = HttpServer(problem_middleware)
         self.address = ""
         """The `HOST:PORT` at which the server listens."""
 
     def link(self) -> str:
         """Return a new URL that opens the console in one browser."""
-        return f"http://{self.address}/#link={self._sessions.link()}"
+        return f"http://{self.address}/#link={self._sessions.create_link()}"
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
@@ -62,19 +68,19 @@ class ConsoleServer:
         for method, path, handler in (
             ("GET", "/", self._index),
             ("GET", "/console/{file}", self._file),
-            ("POST", f"{_API}/session", self._sign_in),
-            ("GET", f"{_API}/events", self._events),
-            ("POST", f"{_API}/halt", self._halt),
+            ("POST", f"{_API_PREFIX}/session", self._sign_in),
+            ("GET", f"{_API_PREFIX}/events", self._events),
+            ("POST", f"{_API_PREFIX}/halt", self._halt),
             ("*", "/{path:.*}", self._relay),
         ):
-            self._port.router.add_route(method, path, handler)
+            self._listener.router.add_route(method, path, handler)
         try:
-            port = await self._port.listen(host, port)
+            port = await self._listener.listen(host, port)
         except OSError as error:
-            raise cannot_listen(f"{host}:{port}", "the console", "--listen", error) from error
+            raise listen_error(f"{host}:{port}", "the console", "--listen", error) from error
         self.address = f"{host}:{port}"
-        await self._learn()
-        refresher = asyncio.create_task(self._go_on_learning())
+        await self._refresh_peers()
+        refresher = asyncio.create_task(self._refresh_peers_periodically())
         try:
             yield
         finally:
@@ -82,55 +88,55 @@ class ConsoleServer:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-            await self._port.close()
+            await self._listener.close()
 
-    async def _learn(self) -> None:
+    async def _refresh_peers(self) -> None:
         with suppress(RaftchaosError):  # The browser's own requests will report the error.
             await self._client.learn_peers()
 
-    async def _go_on_learning(self) -> None:
+    async def _refresh_peers_periodically(self) -> None:
         while True:
-            await asyncio.sleep(_LEARN)
-            await self._learn()
+            await asyncio.sleep(_PEER_REFRESH_INTERVAL_SECONDS)
+            await self._refresh_peers()
 
     # ---- Routes that need no session
 
     async def _index(self, request: web.Request) -> web.StreamResponse:
-        await self._check(request)
-        return await static(request, INDEX)
+        await self._check_origin_and_user(request)
+        return await serve_static_file(request, INDEX_FILE)
 
     async def _file(self, request: web.Request) -> web.StreamResponse:
-        await self._check(request)
-        return await static(request, request.match_info["file"])
+        await self._check_origin_and_user(request)
+        return await serve_static_file(request, request.match_info["file"])
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
-        await self._check(request)
-        link = (await body_of(request, LinkBody)).link
+        await self._check_origin_and_user(request)
+        link = (await parse_body(request, LinkBody)).link
         await self._client.session()  # If no peer responds, fail before the link is used up.
-        secret = self._sessions.open(link)
+        secret = self._sessions.redeem_link(link)
         if secret is None:
-            raise Unauthenticated("this link has expired or was used", hint=_NO_LINK)
-        return answer(Opened(secret), headers={"Cache-Control": "no-store"})
+            raise Unauthenticated("this link has expired or was used", hint=_NEW_LINK_HINT)
+        return json_response(ConsoleLogin(secret), headers={"Cache-Control": "no-store"})
 
     # ---- Routes that need a session
 
     async def _relay(self, request: web.Request) -> web.StreamResponse:
-        await self._check(request)
+        await self._check_origin_and_user(request)
         self._check_session(request)
-        reply = await self._client.relay(request.method, request.raw_path, await data_of(request) or None)
-        headers = {name: value for name, value in reply.headers.items() if name in _KEPT}
+        reply = await self._client.relay(request.method, request.raw_path, await read_body(request) or None)
+        headers = {name: value for name, value in reply.headers.items() if name in _RELAYED_HEADERS}
         return web.Response(body=reply.body, status=reply.status, headers=headers)
 
     async def _halt(self, request: web.Request) -> web.StreamResponse:
         """Send the halt to all peers in parallel, since the peer in use may be frozen."""
-        await self._check(request)
+        await self._check_origin_and_user(request)
         self._check_session(request)
-        body = await body_of(request, HaltBody)
-        return answer(await self._client.halt(body.reason, body.id))
+        body = await parse_body(request, HaltBody)
+        return json_response(await self._client.halt(body.reason, body.id))
 
     async def _events(self, request: web.Request) -> web.StreamResponse:
         """Relay the event stream. If a peer is lost, the stream resumes at another without the browser noticing."""
-        await self._check(request)
+        await self._check_origin_and_user(request)
         self._check_session(request)
         stream = asyncio.create_task(self._stream(request))
         self._streams.add(stream)
@@ -142,30 +148,30 @@ class ConsoleServer:
         async with aclosing(self._client.messages(task=request.query.get("task"), after=after)) as messages:
             first = await anext(messages)  # Until the response starts, an error can still set its status.
             await response.prepare(request)
-            await response.write(_written(first))
+            await response.write(_encode_message(first))
             # If the peers or the browser are gone, end the stream.
             with suppress(RaftchaosError, ConnectionError):
                 async for message in messages:
-                    await response.write(_written(message))
+                    await response.write(_encode_message(message))
         return response
 
-    async def _check(self, request: web.Request) -> None:
+    async def _check_origin_and_user(self, request: web.Request) -> None:
         """Raise Forbidden for pages of other sites and for other users of this machine."""
-        check_site(request, frozenset())
+        check_same_origin(request, frozenset())
         connection = request.transport
-        if connection not in self._ours:
+        if connection not in self._verified_connections:
             client = request.get_extra_info("peername")
             server = request.get_extra_info("sockname")
-            if connection is None or not await asyncio.to_thread(is_ours, client, server):
+            if connection is None or not await asyncio.to_thread(is_same_user, client, server):
                 message = "this console is for the user who has started it"
                 raise Forbidden(message, hint="run `raftchaos console` yourself")
-            self._ours.add(connection)
-        self._port.remember(request, "")  # Keep this connection open even if others exhaust the listener.
+            self._verified_connections.add(connection)
+        self._listener.mark_authenticated(request, "")  # Keep this connection open even if others exhaust the listener.
 
     def _check_session(self, request: web.Request) -> None:
-        if not self._sessions.knows(request.headers.get("Authorization", "").removeprefix("Bearer ")):
-            raise Unauthenticated("this browser was not opened by a link", hint=_NO_LINK)
+        if not self._sessions.is_valid(request.headers.get("Authorization", "").removeprefix("Bearer ")):
+            raise Unauthenticated("this browser was not opened by a link", hint=_NEW_LINK_HINT)
 
 
-def _written(message: Message) -> bytes:
+def _encode_message(message: ServerSentEvent) -> bytes:
     return encode(message) if message.event else heartbeat(message.id)

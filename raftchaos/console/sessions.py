@@ -11,10 +11,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-LINK: Final = 300.0
-_TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}
+LINK_LIFETIME_SECONDS: Final = 300.0
+_TCP_TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}
 """The kernel's tables of TCP connections, each with the prefix that an IPv4 address has in it."""
-_OPEN: Final = "01"  # Only this state is reliable: a connection that its process has closed is listed as root's.
+_ESTABLISHED: Final = "01"  # Only this state is reliable: a connection that its process has closed is listed as root's.
 _UID_COLUMN: Final = 3  # Counted from the column after the state.
 
 
@@ -26,42 +26,42 @@ class Sessions:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._links: dict[str, float] = {}
+        self._link_expiry: dict[str, float] = {}
         self._secrets: list[str] = []
 
-    def link(self) -> str:
+    def create_link(self) -> str:
         """Return the code of a new single-use link."""
         code = secrets.token_urlsafe()
-        self._links[code] = self._now() + LINK
+        self._link_expiry[code] = self._now() + LINK_LIFETIME_SECONDS
         return code
 
-    def open(self, link: str) -> str | None:
+    def redeem_link(self, link: str) -> str | None:
         """Exchange the code of a link for a session secret. Return None if the code is unknown, used or expired."""
-        code = _same(link, self._links)
-        if code is None or self._links.pop(code) < self._now():
+        code = _find_secret(link, self._link_expiry)
+        if code is None or self._link_expiry.pop(code) < self._now():
             return None
         self._secrets.append(secrets.token_urlsafe())
         return self._secrets[-1]
 
-    def knows(self, secret: str) -> bool:
+    def is_valid(self, secret: str) -> bool:
         """Return whether the secret belongs to a session."""
-        return _same(secret, self._secrets) is not None
+        return _find_secret(secret, self._secrets) is not None
 
 
-def _same(text: str, candidates: list[str] | dict[str, float]) -> str | None:
+def _find_secret(text: str, candidates: list[str] | dict[str, float]) -> str | None:
     """Return the candidate that equals `text`. Constant-time comparison prevents timing attacks."""
     return next(
         (secret for secret in candidates if hmac.compare_digest(secret.encode(), text.encode("utf-8", "replace"))), None
     )
 
 
-def is_ours(client: tuple[str, int], server: tuple[str, int]) -> bool:
+def is_same_user(client: tuple[str, int], server: tuple[str, int]) -> bool:
     """Return whether the client of a local IPv4 connection is a process of this user or of root.
 
     This keeps other users out, unless they connect through a proxy that this user runs.
     """
-    for table, prefix in _TABLES.items():
-        row_key = f" {prefix}{_written(*client)} {prefix}{_written(*server)} {_OPEN} "
+    for table, prefix in _TCP_TABLES.items():
+        row_key = f" {prefix}{_format_proc_address(*client)} {prefix}{_format_proc_address(*server)} {_ESTABLISHED} "
         _, _, rest_of_row = (table.read_text() if table.exists() else "").partition(row_key)
         if rest_of_row:
             uid = int(rest_of_row.split(maxsplit=_UID_COLUMN + 1)[_UID_COLUMN])
@@ -69,6 +69,6 @@ def is_ours(client: tuple[str, int], server: tuple[str, int]) -> bool:
     return False
 
 
-def _written(host: str, port: int) -> str:
+def _format_proc_address(host: str, port: int) -> str:
     """Format an IPv4 address and a port as `/proc/net/tcp` does."""
     return f"{int.from_bytes(socket.inet_aton(host), sys.byteorder):08X}:{port:04X}"

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.answers import clip
-from raftchaos.model.judged import Judged
+from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.sentences import describe, describe_explanation
@@ -24,7 +24,7 @@ _FRAMING_BYTES: Final = 24
 OptionalReason = TypeVar("OptionalReason", bound=AnyReason | None)
 
 
-def abridge_explanation(explanation: Explanation, max_bytes: int = limits.EXPLANATION) -> Explanation:
+def abridge_explanation(explanation: Explanation, max_bytes: int = limits.MAX_TASK_REASONS_BYTES) -> Explanation:
     """Return an explanation whose encoding has at most `max_bytes`."""
     if len(pack(explanation)) <= max_bytes:
         return explanation
@@ -32,7 +32,7 @@ def abridge_explanation(explanation: Explanation, max_bytes: int = limits.EXPLAN
     return Explanation.of(explanation.category, _abridged(explanation.reasons[0], text, max_bytes))
 
 
-def abridge_judged(evaluation: Judged, max_bytes: int = limits.JUDGED_REASON) -> Judged:
+def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVICE_REASON_BYTES) -> Evaluation:
     """Return an evaluation in which the encoding of each reason has at most `max_bytes`."""
     return replace(
         evaluation,
@@ -52,7 +52,7 @@ def _fit(reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:
 
 
 def _abridged(reason: AnyReason, text: str, max_bytes: int) -> Abridged:
-    code = clip(reason.original_code, limits.NAME) if isinstance(reason, Abridged) else reason.code
-    probes = tuple(clip(name, limits.NAME) for name in reason.probe_names()[:1])
+    code = clip(reason.original_code, limits.MAX_NAME_LENGTH) if isinstance(reason, Abridged) else reason.code
+    probes = tuple(clip(name, limits.MAX_NAME_LENGTH) for name in reason.probe_names()[:1])
     text_bytes = max_bytes - len(pack(Abridged(code, "", probes))) - _FRAMING_BYTES
     return Abridged(code, clip(text, text_bytes), probes)

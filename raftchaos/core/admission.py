@@ -16,32 +16,36 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import answers, capability, targeting
-from raftchaos.core.answers import Answer
+from raftchaos.core.answers import CommandResult
 from raftchaos.core.exploring import nodes as searching
-from raftchaos.core.progress import ASSIGNED, slots, takers, width
+from raftchaos.core.progress import ASSIGNED_MODES, max_concurrent_nodes, nodes_per_step, slots
 from raftchaos.core.state import ClusterState
 from raftchaos.hints import Hint, InspectWith
 from raftchaos.model.nodes import Node
 from raftchaos.model.probe_failures import MAX_FAILURE_BYTES
-from raftchaos.model.resolved import Claim, HookAt, OnNoTargets, ResolvedOrchestration
+from raftchaos.model.resolved import AssertionKind, HookAt, OnNoTargets, ResolvedOrchestration
 from raftchaos.model.runs import Run
 from raftchaos.model.schedules import Schedule
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import pack
 
-_TASK_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 # Upper bounds on the size of each part of a snapshot.
-_RUN_ENCODED: Final = 320
+_RUN_BYTES: Final = 320
 """A run, without its effects and targets."""
-_FIXED = 512
+_OVERHEAD_BYTES = 512
 """The keys, numbers and statuses of a task or schedule."""
-_HOOK_CALLED = MAX_FAILURE_BYTES + 16
-_PROBE_SEEN = 96
+_HOOK_RESULT_BYTES = MAX_FAILURE_BYTES + 16
+_PROBE_RESULT_BYTES = 96
 """The results of a probe, without its name."""
-_SEARCHED = limits.EXPLORE_FINDINGS + limits.RUN_REASON + (limits.EXPLORE_PROXIES + 1) * (limits.PROXY_NAME + 2)
-_SERVICES = limits.TASK_SERVICES * (limits.PROXY_NAME + 2)
+_EXPLORATION_BYTES = (
+    limits.MAX_FINDINGS_BYTES
+    + limits.MAX_RUN_REASON_BYTES
+    + (limits.MAX_EXPLORE_PROXIES + 1) * (limits.MAX_PROXY_NAME_LENGTH + 2)
+)
+_SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +54,8 @@ class Admission:
 
     task: Task | None = None
     """The task, or None if the experiment was refused before its targets were chosen."""
-    refusals: tuple[Answer, ...] = ()
-    unable: bool = False
+    refusals: tuple[CommandResult, ...] = ()
+    only_lacks_capabilities: bool = False
     """Whether missing capabilities are the only reason for the refusal. Only the targets know why they lack them."""
 
     @property
@@ -60,12 +64,12 @@ class Admission:
         return None if self.refusals else self.task
 
 
-def bad_task_id(task_id: str) -> str:
+def task_id_problem(task_id: str) -> str:
     """Return why a task ID is invalid, or an empty string if it is valid."""
-    if len(task_id) <= limits.TASK_ID and _TASK_ID.fullmatch(task_id):
+    if len(task_id) <= limits.MAX_TASK_ID_LENGTH and _TASK_ID_PATTERN.fullmatch(task_id):
         return ""
     return (
-        f"found the task id {answers.quoted(task_id)}, expected at most {limits.TASK_ID} letters, digits, "
+        f"found the task id {answers.quoted(task_id)}, expected at most {limits.MAX_TASK_ID_LENGTH} letters, digits, "
         "and . _ - after the first"
     )
 
@@ -74,38 +78,40 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
     """Decide whether to accept an experiment. A refusal lists all reasons, not only the first."""
     if state.halted:
         reasons = "; ".join(state.halts[key].reason or key for key in sorted(state.halts))
-        return _refused(answers.HALTED, f"the cluster is halted: {reasons}")
-    if freeze_refusal := frozen(state, wall_ms):
+        return _refused_admission(answers.HALTED, f"the cluster is halted: {reasons}")
+    if freeze_refusal := check_freezes(state, wall_ms):
         return Admission(refusals=(freeze_refusal,))
-    if len(state.tasks) >= limits.TASKS_UNFINISHED:
-        return _refused(
+    if len(state.tasks) >= limits.MAX_UNFINISHED_TASKS:
+        return _refused_admission(
             answers.REFUSED,
-            f"there are {len(state.tasks)} unfinished tasks, at most {limits.TASKS_UNFINISHED} are allowed",
+            f"there are {len(state.tasks)} unfinished tasks, at most {limits.MAX_UNFINISHED_TASKS} are allowed",
             hint="wait until some have ended, or cancel some",
         )
-    targets = targeting.choose(state.nodes, orchestration)
-    refusals = _unavailable(targets)
+    targets = targeting.select_nodes(state.nodes, orchestration)
+    refusals = _check_named_nodes(targets)
     if not targets.names and not refusals and orchestration.on_no_targets is OnNoTargets.FAIL:
         refusals.append(
             answers.refuse(
                 answers.REFUSED,
-                f"no node matches: {_rule_text(state.nodes, orchestration)}",
+                f"no node matches: {_explain_no_match(state.nodes, orchestration)}",
                 hint=InspectWith(
                     "raftchaos node list", "the nodes, their status and their labels", advice="correct targetNodes"
                 ),
             )
         )
     if orchestration.explore is not None and targets.names:
-        refusals += searching.refusals(state.nodes, targets.names, orchestration.explore)
-        targets = targeting.Targets(searching.taking_part(state.nodes, targets.names, orchestration.explore))
-    refusals += for_others(state.nodes, targets.names, orchestration)
-    refusals += _no_proxy(state.nodes, orchestration)
-    names, capability_refusals = _capable(state.nodes, targets.names, orchestration)
+        refusals += searching.check_proxies_exist(state.nodes, targets.names, orchestration.explore)
+        targets = targeting.NodeSelection(
+            searching.participating_nodes(state.nodes, targets.names, orchestration.explore)
+        )
+    refusals += check_environment(state.nodes, targets.names, orchestration)
+    refusals += _check_asserted_proxies(state.nodes, orchestration)
+    names, capability_refusals = _check_capabilities(state.nodes, targets.names, orchestration)
     only_lacks_capabilities = bool(capability_refusals) and not refusals
     refusals += capability_refusals
-    refusals += _no_label(state.nodes, names, orchestration)
-    rollout_stages = targeting.joining(state.nodes, names, orchestration)
-    active_nodes = len(targeting.available(state.nodes))
+    refusals += _check_rollout_label(state.nodes, names, orchestration)
+    rollout_stages = targeting.assign_rollout_stages(state.nodes, names, orchestration)
+    active_nodes = len(targeting.schedulable_nodes(state.nodes))
     task = Task(
         id=task_id,
         orchestration=orchestration,
@@ -115,14 +121,14 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
         deadline_ms=wall_ms + int(orchestration.deadline_seconds * 1000),
         joins=tuple(rollout_stages.values()),
     )
-    refusals += _never_fits(task, active_nodes)
-    reserved_bytes = reserve(task, state.nodes)
-    refusals += _no_room(state, reserved_bytes)
+    refusals += _check_blast_radius(task, active_nodes)
+    reserved_bytes = max_task_bytes(task, state.nodes)
+    refusals += _check_capacity(state, reserved_bytes)
     only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
     return Admission(replace(task, reserved=reserved_bytes), tuple(refusals), only_lacks_capabilities)
 
 
-def frozen(state: ClusterState, wall_ms: int) -> Answer | None:
+def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
     """Return a refusal if a freeze is in effect at this time, and None otherwise."""
     for key in sorted(state.freezes):
         freeze = state.freezes[key]
@@ -132,32 +138,33 @@ def frozen(state: ClusterState, wall_ms: int) -> Answer | None:
     return None
 
 
-def reserve(task: Task, nodes: dict[str, Node]) -> int:
+def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     """Return the most bytes that a task and all its possible runs take in a snapshot if it is never paused."""
     orchestration = task.orchestration
     is_exploration = orchestration.explore is not None
-    always_retries = is_exploration or orchestration.mode in ASSIGNED
+    always_retries = is_exploration or orchestration.mode in ASSIGNED_MODES
     iteration_bytes = 0
     for index, step in enumerate(orchestration.steps):
         attempts = 1
         if always_retries or step.backoff_seconds is not None:
             attempts += step.retries
         if step.retarget:
-            attempts *= 1 + limits.REPLACEMENTS
-        iteration_bytes += len(slots(task, index, task.iterations)) * attempts * run_size(task, index)
+            attempts *= 1 + limits.MAX_RETARGETS
+        iteration_bytes += len(slots(task, index, task.iterations)) * attempts * max_run_bytes(task, index)
     proxy_bytes = sum(len(proxy) + 10 for name in task.targets if name in nodes for proxy in nodes[name].proxies)
-    evaluation_bytes = 3 * limits.JUDGED_REASON
-    evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_SEEN for probe in orchestration.steady_state)
-    evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_CALLED
+    evaluation_bytes = 3 * limits.MAX_SERVICE_REASON_BYTES
+    evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_RESULT_BYTES for probe in orchestration.steady_state)
+    evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_RESULT_BYTES
     evaluation_bytes += sum(
-        len(assertion.name.encode()) + limits.JUDGED_REASON + _PROBE_SEEN for assertion in orchestration.assertions
+        len(assertion.name.encode()) + limits.MAX_SERVICE_REASON_BYTES + _PROBE_RESULT_BYTES
+        for assertion in orchestration.assertions
     )
     if is_exploration:
-        evaluation_bytes += _SEARCHED
+        evaluation_bytes += _EXPLORATION_BYTES
     return (
-        _FIXED
-        + limits.EXPLANATION
-        + _SERVICES
+        _OVERHEAD_BYTES
+        + limits.MAX_TASK_REASONS_BYTES
+        + _SERVICE_NAMES_BYTES
         + evaluation_bytes
         + len(orchestration.packed)
         + sum(len(name) + 3 for name in task.targets)
@@ -166,50 +173,50 @@ def reserve(task: Task, nodes: dict[str, Node]) -> int:
     )
 
 
-def run_size(task: Task, step: int) -> int:
+def max_run_bytes(task: Task, step: int) -> int:
     """Return the most bytes that a run of this step takes in a snapshot, excluding its targets."""
     fault_count = len(task.orchestration.steps[step].faults)
     name_bytes = 2 * max((len(name) for name in task.targets), default=0)
-    return _RUN_ENCODED + name_bytes + fault_count * limits.EFFECT_COUNTS * (limits.EFFECT_NAME + 10)
+    return _RUN_BYTES + name_bytes + fault_count * limits.MAX_EFFECT_COUNTERS * (limits.MAX_EFFECT_NAME_LENGTH + 10)
 
 
-def pause_growth(task: Task, open_runs: Iterable[Run]) -> int:
+def extra_bytes_for_pause(task: Task, open_runs: Iterable[Run]) -> int:
     """Return the additional bytes to reserve for the attempts that will continue these runs after a pause."""
-    return sum(run_size(task, run.id.step) for run in open_runs)
+    return sum(max_run_bytes(task, run.id.step) for run in open_runs)
 
 
-def node_size(node: Node) -> int:
+def max_node_bytes(node: Node) -> int:
     """Return the most bytes that a node takes in a snapshot."""
     return (
         len(pack(replace(node, troubles=(), called=node.proxies)))
-        + 2 * limits.REASON
-        + limits.TROUBLES * (limits.UNWELL_REASON + 24)
+        + 2 * limits.MAX_REASON_LENGTH
+        + limits.MAX_NODE_TROUBLES * (limits.MAX_DEGRADED_REASON_BYTES + 24)
     )
 
 
-def schedule_size(schedule: Schedule) -> int:
+def max_schedule_bytes(schedule: Schedule) -> int:
     """Return the most bytes that a schedule takes in a snapshot."""
-    firing_bytes = schedule.history_limit * (limits.TASK_ID + limits.REASON)
-    return _FIXED + len(schedule.orchestration.packed) + firing_bytes + len(schedule.saved_by.encode())
+    firing_bytes = schedule.history_limit * (limits.MAX_TASK_ID_LENGTH + limits.MAX_REASON_LENGTH)
+    return _OVERHEAD_BYTES + len(schedule.orchestration.packed) + firing_bytes + len(schedule.saved_by.encode())
 
 
-def used(state: ClusterState) -> int:
+def used_bytes(state: ClusterState) -> int:
     """Return how many bytes of `limits.SNAPSHOT_WORKING` are used or reserved."""
-    nodes = sum(node_size(node) for node in state.nodes.values())
+    nodes = sum(max_node_bytes(node) for node in state.nodes.values())
     tasks = sum(task.reserved for task in state.tasks.values())
-    unreverted = sum(_RUN_ENCODED + sum(len(target) + 2 for target in run.targets) for run in state.unreverted.values())
-    schedules = sum(schedule_size(schedule) for schedule in state.schedules.values())
+    unreverted = sum(_RUN_BYTES + sum(len(target) + 2 for target in run.targets) for run in state.unreverted.values())
+    schedules = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
     freezes = sum(len(pack(freeze)) for freeze in state.freezes.values())
     return nodes + tasks + unreverted + schedules + freezes
 
 
-def free(state: ClusterState) -> int:
+def free_bytes(state: ClusterState) -> int:
     """Return how many bytes of `limits.SNAPSHOT_WORKING` are neither used nor reserved."""
-    return max(limits.SNAPSHOT_WORKING - used(state), 0)
+    return max(limits.MAX_ACTIVE_STATE_BYTES - used_bytes(state), 0)
 
 
-def _no_room(state: ClusterState, needed_bytes: int) -> list[Answer]:
-    available_bytes = free(state)
+def _check_capacity(state: ClusterState, needed_bytes: int) -> list[CommandResult]:
+    available_bytes = free_bytes(state)
     if needed_bytes <= available_bytes:
         return []
     return [
@@ -221,56 +228,61 @@ def _no_room(state: ClusterState, needed_bytes: int) -> list[Answer]:
     ]
 
 
-def _pods_at_once(orchestration: ResolvedOrchestration) -> int:
+def _max_concurrent_pods(orchestration: ResolvedOrchestration) -> int:
     steps = orchestration.steps
     if orchestration.mode is CoordinationMode.SEQUENTIAL:
         return max((len(step.pods_on(node)) for step in steps for node in step.nodes), default=0)
     return max(len(step.pods) for step in steps)
 
 
-def _never_fits(task: Task, active_nodes: int) -> list[Answer]:
+def _check_blast_radius(task: Task, active_nodes: int) -> list[CommandResult]:
     """Refuse a task that could never run within its safety limits, or that has too few targets."""
     mode = task.orchestration.mode
     target_count = len(task.targets)
     safety_limits = task.orchestration.limits
-    if safety_limits.max_pods is not None and _pods_at_once(task.orchestration) > safety_limits.max_pods:
+    if safety_limits.max_pods is not None and _max_concurrent_pods(task.orchestration) > safety_limits.max_pods:
         limit_text = f"the limit is {safety_limits.max_pods} at once (maxPods)"
         return [answers.refuse(answers.REFUSED, f"a step would inject faults into more pods: {limit_text}")]
-    limit_text = f"the limits allow {task.max_nodes} at once (maxNodes {_none(safety_limits.max_nodes)}, maxPercent "
-    limit_text += f"{_none(safety_limits.max_percent)} of {active_nodes} active)"
-    if mode is CoordinationMode.PARALLEL and width(task) > task.max_nodes:
+    limit_text = (
+        f"the limits allow {task.max_nodes} at once (maxNodes {_format_limit(safety_limits.max_nodes)}, maxPercent "
+    )
+    limit_text += f"{_format_limit(safety_limits.max_percent)} of {active_nodes} active)"
+    if mode is CoordinationMode.PARALLEL and max_concurrent_nodes(task) > task.max_nodes:
         return [
             answers.refuse(
                 answers.REFUSED,
-                f"a parallel task would inject faults on {width(task)} nodes, {limit_text}",
+                f"a parallel task would inject faults on {max_concurrent_nodes(task)} nodes, {limit_text}",
                 hint="choose fewer nodes, raise the limits, or use another coordinationMode",
             )
         ]
     if target_count and task.max_nodes < 1:
         return [answers.refuse(answers.REFUSED, f"no node may have faults: {limit_text}")]
-    if mode is CoordinationMode.PEER_TO_PEER and target_count and takers(task) > target_count:
+    if mode is CoordinationMode.PEER_TO_PEER and target_count and nodes_per_step(task) > target_count:
         return [
             answers.refuse(
-                answers.REFUSED, f"each step needs {takers(task)} nodes, only {target_count} match and can run it"
+                answers.REFUSED,
+                f"each step needs {nodes_per_step(task)} nodes, only {target_count} match and can run it",
             )
         ]
     return []
 
 
-def _unavailable(targets: targeting.Targets) -> list[Answer]:
-    refusals: list[Answer] = []
+def _check_named_nodes(targets: targeting.NodeSelection) -> list[CommandResult]:
+    refusals: list[CommandResult] = []
     if targets.unknown:
-        names = answers.listing(list(targets.unknown))
+        names = answers.join_names(list(targets.unknown))
         refusals.append(
             answers.refuse(answers.REFUSED, f"no such node: {names}", hint=InspectWith("raftchaos node list", "all"))
         )
     if targets.unavailable:
-        statuses = answers.listing([f"{name} is {reason}" for name, reason in targets.unavailable])
+        statuses = answers.join_names([f"{name} is {reason}" for name, reason in targets.unavailable])
         refusals.append(answers.refuse(answers.REFUSED, f"not every named node is active: {statuses}"))
     return refusals
 
 
-def for_others(nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> list[Answer]:
+def check_environment(
+    nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
+) -> list[CommandResult]:
     """Refuse an experiment if one of the named nodes accepts only experiments for another environment."""
     intended = orchestration.environment
     mismatched_node = next((nodes[name] for name in names if nodes[name].environment not in ("", intended)), None)
@@ -286,73 +298,81 @@ def for_others(nodes: dict[str, Node], names: tuple[str, ...], orchestration: Re
     return [answers.refuse(answers.REFUSED, message, hint=hint)]
 
 
-def _no_proxy(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> list[Answer]:
+def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> list[CommandResult]:
     """Refuse an assertion about a proxy that no node has, because it could never be evaluated."""
     known_proxies = sorted({proxy for node in nodes.values() for proxy in node.proxies})
     asserted_proxies = {
         assertion.of
         for assertion in orchestration.assertions
-        if assertion.claim in (Claim.AMPLIFICATION, Claim.BREAKER)
+        if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
     }
     missing = sorted(asserted_proxies.difference(known_proxies))
     if not missing:
         return []
-    hint = f"there are {answers.listing(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
+    hint = f"there are {answers.join_names(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
     return [answers.refuse(answers.REFUSED, f"an assertion refers to {missing[0]}, which is not a proxy", hint=hint)]
 
 
-def _no_label(nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> list[Answer]:
+def _check_rollout_label(
+    nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
+) -> list[CommandResult]:
     """Refuse a rollout that groups by a label that some targets lack."""
     label = "" if orchestration.rollout is None else orchestration.rollout.group_by
     unlabeled = [name for name in names if label and label not in nodes[name].labels]
     if not unlabeled:
         return []
-    message = f"the rollout uses the label {answers.quoted(label)}, which is missing on {answers.listing(unlabeled)}"
+    message = f"the rollout uses the label {answers.quoted(label)}, which is missing on {answers.join_names(unlabeled)}"
     return [answers.refuse(answers.REFUSED, message, hint="start these peers with --label, or choose other targets")]
 
 
-def _capable(
+def _check_capabilities(
     nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
-) -> tuple[tuple[str, ...], list[Answer]]:
+) -> tuple[tuple[str, ...], list[CommandResult]]:
     """Return the targets that can run the experiment, and the refusals for missing capabilities.
 
     If every target runs every step, all targets must be capable. In the assigned modes each step needs only one capable
     node, and nodes that can run no step are removed from the targets.
     """
     steps = orchestration.steps
-    if orchestration.mode not in ASSIGNED:
-        reasons_by_node = capability.refusals(nodes, names, steps)
-        return names, [_lacks("not every target can run it", reasons_by_node)] if reasons_by_node else []
+    if orchestration.mode not in ASSIGNED_MODES:
+        reasons_by_node = capability.unsupported_reasons_by_node(nodes, names, steps)
+        return names, [_capability_refusal("not every target can run it", reasons_by_node)] if reasons_by_node else []
     refusals = []
     for step in steps:
-        reasons_by_node = capability.refusals(nodes, names, [step])
+        reasons_by_node = capability.unsupported_reasons_by_node(nodes, names, [step])
         if names and len(reasons_by_node) == len(names):
-            refusals.append(_lacks(f"no target can run the step {answers.quoted(step.name)}", reasons_by_node))
-    capable_names = tuple(name for name in names if any(not capability.why_not(nodes[name], [step]) for step in steps))
+            refusals.append(
+                _capability_refusal(f"no target can run the step {answers.quoted(step.name)}", reasons_by_node)
+            )
+    capable_names = tuple(
+        name for name in names if any(not capability.unsupported_reasons(nodes[name], [step]) for step in steps)
+    )
     return capable_names or names, refusals
 
 
-def _lacks(summary: str, reasons_by_node: dict[str, list[str]]) -> Answer:
-    details = answers.listing([f"{name}: {', '.join(reasons_by_node[name][:5])}" for name in sorted(reasons_by_node)])
+def _capability_refusal(summary: str, reasons_by_node: dict[str, list[str]]) -> CommandResult:
+    details = answers.join_names(
+        [f"{name}: {', '.join(reasons_by_node[name][:5])}" for name in sorted(reasons_by_node)]
+    )
     return answers.refuse(
         answers.REFUSED, f"{summary}: {details}", hint="choose other targets, or add what is missing on those nodes"
     )
 
 
-def _rule_text(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> str:
+def _explain_no_match(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> str:
     """Explain why the experiment's target rule selected no node."""
     rule = orchestration.targets
     if matching := sorted(name for name, node in nodes.items() if targeting.matches(node, rule)):
-        return answers.listing([f"{name} is {targeting.why_unavailable(nodes[name])}" for name in matching])
+        return answers.join_names([f"{name} is {targeting.unavailable_reason(nodes[name])}" for name in matching])
     if rule.selector:
         selector_text = ", ".join(f"{key}={rule.selector[key]}" for key in sorted(rule.selector))
         return f"the selector {answers.clip(selector_text, 200)} matches no node"
     return "no node is registered"
 
 
-def _none(limit: int | None) -> str:
+def _format_limit(limit: int | None) -> str:
     return "not set" if limit is None else str(limit)
 
 
-def _refused(code: str, error: str, *, hint: Hint = "") -> Admission:
+def _refused_admission(code: str, error: str, *, hint: Hint = "") -> Admission:
     return Admission(refusals=(answers.refuse(code, error, hint=hint),))

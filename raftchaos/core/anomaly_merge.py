@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
-TOGETHER: Final = 120.0
+MAX_GAP_SECONDS: Final = 120.0
 """An anomaly that starts at most this long after one on another node ended is the same incident."""
 
 
@@ -27,27 +27,27 @@ def merge_anomalies(anomalies_by_node: Mapping[str, Iterable[Anomaly]]) -> list[
     clusters_by_key: dict[tuple[object, ...], list[list[Anomaly]]] = {}
     located = [replace(anomaly, node=node) for node, anomalies in anomalies_by_node.items() for anomaly in anomalies]
     for anomaly in sorted(located, key=lambda anomaly: (anomaly.opened_at, anomaly.node)):
-        clusters = clusters_by_key.setdefault(_key(anomaly), [])
+        clusters = clusters_by_key.setdefault(_merge_key(anomaly), [])
         # The anomalies are sorted by start time, so only the latest cluster can reach this one.
-        if clusters and max(map(_end, clusters[-1])) + TOGETHER >= anomaly.opened_at:
+        if clusters and max(map(_end_time, clusters[-1])) + MAX_GAP_SECONDS >= anomaly.opened_at:
             clusters[-1].append(anomaly)
         else:
             clusters.append([anomaly])
-    merged = [_merged(cluster) for clusters in clusters_by_key.values() for cluster in clusters]
+    merged = [_merge_group(cluster) for clusters in clusters_by_key.values() for cluster in clusters]
     return sorted(merged, key=lambda anomaly: (anomaly.expected, -anomaly.severity, anomaly.opened_at, anomaly.id))
 
 
-def _key(anomaly: Anomaly) -> tuple[object, ...]:
+def _merge_key(anomaly: Anomaly) -> tuple[object, ...]:
     node = anomaly.node if anomaly.type is AnomalyType.RESOURCE_EXHAUSTION else ""
     path = anomaly.affected if anomaly.type is AnomalyType.CASCADING_FAILURE else ()
     return anomaly.type, anomaly.metric, anomaly.service, anomaly.expected, node, path
 
 
-def _end(anomaly: Anomaly) -> float:
+def _end_time(anomaly: Anomaly) -> float:
     return float("inf") if anomaly.closed_at is None else anomaly.closed_at
 
 
-def _merged(group: list[Anomaly]) -> Anomaly:
+def _merge_group(group: list[Anomaly]) -> Anomaly:
     """Merge anomalies that are sorted by start time into one."""
     worst = max(group, key=lambda anomaly: anomaly.severity)
     return replace(
@@ -56,7 +56,7 @@ def _merged(group: list[Anomaly]) -> Anomaly:
         nodes=tuple(dict.fromkeys(anomaly.node for anomaly in group)),
         opened_at=group[0].opened_at,
         updated_at=max(anomaly.updated_at for anomaly in group),
-        closed_at=None if any(anomaly.closed_at is None for anomaly in group) else max(map(_end, group)),
+        closed_at=None if any(anomaly.closed_at is None for anomaly in group) else max(map(_end_time, group)),
         explained_by=tuple(sorted({cause for anomaly in group for cause in anomaly.explained_by})),
         affected=tuple(dict.fromkeys(name for anomaly in group for name in anomaly.affected)),
     )

@@ -22,7 +22,7 @@ from raftchaos.errors import (
 )
 from raftchaos.hints import Hint, InspectWith, encode_hint
 
-Answer = dict[str, Any]
+CommandResult = dict[str, Any]
 
 REFUSED: Final = Refused.spec.code
 HALTED: Final = Halted.spec.code
@@ -33,25 +33,25 @@ USAGE: Final = UsageError.spec.code
 INTERNAL: Final = RaftchaosError.spec.code
 OUTCOME_UNKNOWN: Final = OutcomeUnknown.spec.code
 STALE_TERM: Final = "stale-term"
-_CONTROLS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
+_MASK_CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
 _MAX_QUOTED_BYTES: Final = 120
 _ELLIPSIS: Final = "…"
 
 
-def ok(**data: Any) -> Answer:
+def ok(**data: Any) -> CommandResult:
     """Return the result of a command that took effect."""
     return {"ok": True, **data}
 
 
-def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> Answer:
+def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> CommandResult:
     """Return the result of a refused command. `error` says what was found and what was expected."""
-    refusal: Answer = {"ok": False, "code": code, "error": clip(error, limits.ANSWER_TEXT), **data}
+    refusal: CommandResult = {"ok": False, "code": code, "error": clip(error, limits.MAX_RESULT_TEXT_LENGTH), **data}
     if hint:
-        refusal |= encode_hint(clip(hint, limits.ANSWER_TEXT) if isinstance(hint, str) else hint)
+        refusal |= encode_hint(clip(hint, limits.MAX_RESULT_TEXT_LENGTH) if isinstance(hint, str) else hint)
     return refusal
 
 
-def no_task(task: str) -> Answer:
+def task_not_found(task: str) -> CommandResult:
     """Return the refusal of a command about a task that does not exist or has ended."""
     return refuse(
         NOT_FOUND, f"there is no unfinished task {quoted(task)}", hint=InspectWith("raftchaos task list", "the tasks")
@@ -68,10 +68,10 @@ def clip(text: str, max_bytes: int) -> str:
 
 def quoted(text: str) -> str:
     """Truncate and quote text for a message. Unlike `repr`, the output is the same in every Python version."""
-    return f"'{clip(text, _MAX_QUOTED_BYTES).translate(_CONTROLS)}'"
+    return f"'{clip(text, _MAX_QUOTED_BYTES).translate(_MASK_CONTROL_CHARACTERS)}'"
 
 
-def listing(names: list[str], limit: int = 10) -> str:
+def join_names(names: list[str], limit: int = 10) -> str:
     """Join the first `limit` names for a message, and say how many were left out."""
     joined = ", ".join(names[:limit])
     return joined if len(names) <= limit else f"{joined} and {len(names) - limit} more"

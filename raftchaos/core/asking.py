@@ -10,32 +10,32 @@ from collections.abc import Mapping
 from raftchaos import limits
 from raftchaos.core.targeting import matches
 from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import Askers, TargetRule
+from raftchaos.model.resolved import SourcePolicy, TargetRule
 from raftchaos.model.tasks import Task
 
 
-class Asking:
+class ProbeAssignmentCache:
     """A cache of probe assignments, which are recomputed when the registry or a task's targets change."""
 
     def __init__(self) -> None:
         self._nodes: Mapping[str, Node] = {}
-        self._known: dict[str, tuple[tuple[str, ...], list[list[str]]]] = {}
+        self._by_task: dict[str, tuple[tuple[str, ...], list[list[str]]]] = {}
 
-    def of(self, task: Task, nodes: Mapping[str, Node]) -> list[list[str]]:
+    def nodes_by_probe(self, task: Task, nodes: Mapping[str, Node]) -> list[list[str]]:
         """Return the names of the assigned nodes for each probe of a task."""
-        if nodes is not self._nodes or len(self._known) > limits.TASKS_UNFINISHED:
+        if nodes is not self._nodes or len(self._by_task) > limits.MAX_UNFINISHED_TASKS:
             self._nodes = nodes
-            self._known = {}
-        if task.id in self._known:
-            cached_targets, assignments = self._known[task.id]
+            self._by_task = {}
+        if task.id in self._by_task:
+            cached_targets, assignments = self._by_task[task.id]
             if cached_targets is task.targets:
                 return assignments
-        assignments = [askers(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]
-        self._known[task.id] = (task.targets, assignments)
+        assignments = [assigned_nodes(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]
+        self._by_task[task.id] = (task.targets, assignments)
         return assignments
 
 
-def askers(placement: Askers | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
     """Return the sorted names of the nodes that currently run a probe or send a load.
 
     Failed nodes and nodes of another environment are never assigned, so the next node takes over from a failed one. If
@@ -53,8 +53,8 @@ def askers(placement: Askers | TargetRule, task: Task, nodes: Mapping[str, Node]
         and node.status is not NodeStatus.FAILED
         and node.environment in ("", task.orchestration.environment)
     )
-    if isinstance(placement, Askers):
-        if placement is Askers.TARGETS:
+    if isinstance(placement, SourcePolicy):
+        if placement is SourcePolicy.TARGETS:
             return [name for name in eligible if name in task.targets]
         return sorted(eligible, key=lambda name: (name in task.targets, name == task.led_by))[:1]
     return [name for name in eligible if matches(nodes[name], placement)]

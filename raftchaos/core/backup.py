@@ -8,7 +8,7 @@ from raftchaos import limits
 from raftchaos.records import formats, sealed
 from raftchaos.records.record import Count, Record, pack, unpack
 
-LARGEST: Final = limits.SNAPSHOT + 4 * 1024
+MAX_BACKUP_BYTES: Final = limits.MAX_SNAPSHOT_BYTES + 4 * 1024
 """The largest snapshot, plus space for the other fields."""
 
 

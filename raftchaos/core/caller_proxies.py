@@ -13,14 +13,14 @@ from typing import Any, NamedTuple, Protocol
 from raftchaos.core.service_records import ProxyRecord
 
 
-class WantedFault(NamedTuple):
+class RequestedFault(NamedTuple):
     """The type and parameters of a fault to inject into a proxy."""
 
     type: str
     parameters: Mapping[str, Any]
 
 
-class CallerProxies(Protocol):
+class ToxiproxyBackend(Protocol):
     """The node's proxies. A method that fails raises `RaftchaosError` and changes nothing."""
 
     def proxies(self) -> Sequence[ProxyRecord]:
@@ -35,7 +35,7 @@ class CallerProxies(Protocol):
         """Return the number of proxies."""
         ...
 
-    async def counted(self) -> Sequence[ProxyRecord]:
+    async def proxies_with_stats(self) -> Sequence[ProxyRecord]:
         """Return the proxies sorted by name, with their statistics."""
         ...
 
@@ -52,11 +52,11 @@ class CallerProxies(Protocol):
         """
         ...
 
-    async def keep(self) -> None:
+    async def persist(self) -> None:
         """Write all proxies to disk."""
         ...
 
-    async def moves(self, name: str, listen: str, upstream: str) -> bool:
+    async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether these addresses, once normalized, differ from the proxy's.
 
         Raises:
@@ -64,7 +64,7 @@ class CallerProxies(Protocol):
         """
         ...
 
-    async def change(self, name: str, listen: str, upstream: str) -> ProxyRecord:
+    async def change_addresses(self, name: str, listen: str, upstream: str) -> ProxyRecord:
         """Change a proxy's addresses. Its connections are closed, but its faults stay active.
 
         Raises:
@@ -84,14 +84,14 @@ class CallerProxies(Protocol):
         ...
 
 
-class CallerFaults(Protocol):
+class UnmanagedFaultBackend(Protocol):
     """The unmanaged faults. A method that fails raises `RaftchaosError` and changes nothing."""
 
-    def active(self) -> Set[str]:
+    def active_keys(self) -> Set[str]:
         """Return the keys of the active faults. Faults also end on a halt, or if the main process stalls."""
         ...
 
-    async def inject(self, label: str, proxy: str, faults: Sequence[WantedFault]) -> str:
+    async def inject(self, label: str, proxy: str, faults: Sequence[RequestedFault]) -> str:
         """Inject faults into a proxy and return their key, which contains `label`.
 
         Raises:
@@ -99,7 +99,7 @@ class CallerFaults(Protocol):
         """
         ...
 
-    async def replace(self, key: str, faults: Sequence[WantedFault]) -> None:
+    async def replace_all(self, key: str, faults: Sequence[RequestedFault]) -> None:
         """Atomically replace the faults under this key with the same number of new ones.
 
         Raises:

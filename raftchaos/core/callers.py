@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.roles import GIVEN, Role
+from raftchaos.model.roles import ASSIGNABLE_ROLES, Role
 from raftchaos.records.record import Record, from_plain
 
 SOCKET: Final = "socket"
@@ -17,7 +17,7 @@ INSECURE: Final = "insecure"
 TOKEN: Final = "token"
 
 
-_Text = Annotated[str, Meta(max_length=limits.CALLER_TEXT)]
+_Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
 
 
 class Caller(Record, frozen=True):
@@ -51,7 +51,7 @@ class Caller(Record, frozen=True):
         return Role(self.role).allows(required)
 
 
-def known_caller(fields: Any) -> Caller | None:
+def parse_forwarded_caller(fields: Any) -> Caller | None:
     """Parse the caller in a message from another peer.
 
     Returns None if the caller is missing, or is invalid in this release. A command with such a caller would stop every
@@ -61,7 +61,7 @@ def known_caller(fields: Any) -> Caller | None:
         caller = from_plain(fields, Caller)
     except ValueError:
         return None
-    return caller if caller.role in GIVEN else None
+    return caller if caller.role in ASSIGNABLE_ROLES else None
 
 
 CALLER: ContextVar[Caller | None] = ContextVar("CALLER", default=None)
@@ -71,7 +71,7 @@ The API sets it for each request, and code that proposes a command on the caller
 """
 
 
-def caller_share() -> tuple[bool, str]:
+def caller_queue_class() -> tuple[bool, str]:
     """Return whether the current caller may write, and its key, for fair queuing in `raftchaos.http_server.shares`."""
     caller = CALLER.get()
     return caller is None or caller.allows(Role.OPERATOR), caller_key()

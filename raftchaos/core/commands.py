@@ -17,15 +17,15 @@ from msgspec import Raw, Struct, field
 
 from raftchaos.core.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.judged import BrokeIn, Judged
-from raftchaos.model.probe_counts import Under
+from raftchaos.model.judged import BreachLocation, Evaluation
+from raftchaos.model.probe_counts import CountsUnderFaults
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
-from raftchaos.model.roles import GIVEN
+from raftchaos.model.roles import ASSIGNABLE_ROLES
 from raftchaos.model.runs import Survival
-from raftchaos.model.schedules import Freeze, Moment, Schedule
+from raftchaos.model.schedules import EpochMs, Freeze, Schedule
 from raftchaos.model.weak_spots import Findings
 from raftchaos.records import record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
@@ -33,7 +33,7 @@ from raftchaos.records.record import Count, Finite, Integer, Record
 
 VERSION = 2
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
-FIRST = "0.1.0"
+FIRST_RELEASE = "0.1.0"
 """The first release, whose commands every release knows."""
 
 
@@ -41,7 +41,7 @@ class Command(Record, frozen=True):
     """The base class of all commands. The class name determines the `kind`, which tags it on the wire."""
 
     kind: ClassVar[str]
-    since: ClassVar[str] = FIRST
+    since: ClassVar[str] = FIRST_RELEASE
     """The release that introduced this kind. It is proposed only once all nodes run at least that release."""
 
     def __init_subclass__(cls, **options: Any) -> None:
@@ -221,11 +221,11 @@ class JudgeStep(LeaderCommand, frozen=True):
     """The node that the result is about, or empty for all nodes."""
     doubt: SteadyStateReason | None = None
     """Why the result is unclear."""
-    under: tuple[Under, ...] = ()
+    under: tuple[CountsUnderFaults, ...] = ()
     """The counts of each probe during the step."""
     rest: bool = False
     """Whether the service has to recover before the next fault."""
-    broke_in: BrokeIn | None = None
+    broke_in: BreachLocation | None = None
     """The place of the breach, which is set only if the breach ends the task."""
 
 
@@ -247,7 +247,7 @@ class WatchRecovery(LeaderCommand, frozen=True):
     """Begin to wait for the service to recover, after all runs of a task have ended."""
 
     id: str
-    judged: Judged = Judged()
+    judged: Evaluation = Evaluation()
     """The evaluation of the time during which faults were active."""
 
 
@@ -256,7 +256,7 @@ class CallHooks(LeaderCommand, frozen=True):
 
     id: str
     at: HookAt
-    judged: Judged = Judged()
+    judged: Evaluation = Evaluation()
     """The final evaluation, which is recorded first because a hook may take the service down."""
 
 
@@ -273,7 +273,7 @@ class FinishTask(LeaderCommand, frozen=True):
     """Give a task whose runs have all ended its final status, and a verdict from the leader's evaluation."""
 
     id: str
-    judged: Judged = Judged()
+    judged: Evaluation = Evaluation()
 
 
 class StartRun(Command, frozen=True):
@@ -316,7 +316,7 @@ class SuspendSchedule(Command, frozen=True):
 
     name: str
     suspended: bool
-    next_ms: Moment
+    next_ms: EpochMs
 
 
 class DropSchedule(Command, frozen=True):
@@ -334,8 +334,8 @@ class FireSchedule(LeaderCommand, frozen=True):
     """
 
     name: str
-    at_ms: Moment
-    next_ms: Moment
+    at_ms: EpochMs
+    next_ms: EpochMs
     orchestration: ResolvedOrchestration | None = None
     """The experiment, with freshly resolved pods."""
     reason: str = ""
@@ -441,20 +441,20 @@ KINDS: dict[str, type[Command]] = {
 }
 
 
-class UnknownCommand(RaftchaosError):
+class UnknownCommandError(RaftchaosError):
     """A command is from another release. The peer must stop, because skipping it would make the replica diverge."""
 
 
-_NOBODY: Final = Raw(record.pack(None))
+_NO_CALLER: Final = Raw(record.pack(None))
 
 
-class _Wire(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _CommandEnvelope(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """An encoded command. Its fields stay undecoded until its kind is known."""
 
     version: int
     kind: str
     fields: Raw
-    caller: Raw = _NOBODY
+    caller: Raw = _NO_CALLER
 
 
 def encode(command: Command, caller: Caller | None = None) -> bytes:
@@ -468,15 +468,15 @@ def kind_of(data: bytes) -> type[Command]:
     Raises:
         KeyError: If the kind is unknown.
     """
-    return KINDS[record.unpack(data, _Wire).kind]
+    return KINDS[record.unpack(data, _CommandEnvelope).kind]
 
 
 def decode(data: bytes) -> Command:
     """Decode a command and discard its caller. See `decode_with_caller` for the errors."""
-    return read(data)[0]
+    return decode_with_caller(data)[0]
 
 
-def read(data: bytes) -> tuple[Command, Caller | None]:
+def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
     """Decode and type-check a command and its caller.
 
     Every peer raises the same class of error for the same bytes, but the messages may differ.
@@ -486,7 +486,7 @@ def read(data: bytes) -> tuple[Command, Caller | None]:
         UsageError: If the bytes are not a valid command.
     """
     try:
-        envelope = record.unpack(data, _Wire)
+        envelope = record.unpack(data, _CommandEnvelope)
     except ValueError as error:
         raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
     command_type = KINDS.get(envelope.kind)
@@ -494,29 +494,29 @@ def read(data: bytes) -> tuple[Command, Caller | None]:
         description = (
             f"the command {envelope.kind!r} of version {envelope.version}, this release knows version {VERSION}"
         )
-        raise _unknown(description, EARLIER_BUILD_HINT if envelope.version < VERSION else UPGRADE_HINT)
+        raise _unknown_command_error(description, EARLIER_BUILD_HINT if envelope.version < VERSION else UPGRADE_HINT)
     try:
         command = record.unpack(envelope.fields, command_type)
-        caller = None if envelope.caller == _NOBODY else record.unpack(envelope.caller, Caller)
+        caller = None if envelope.caller == _NO_CALLER else record.unpack(envelope.caller, Caller)
     except ValueError as error:
-        unknown_fields = _strange(envelope.fields, command_type)
+        unknown_fields = _unknown_fields(envelope.fields, command_type)
         if unknown_fields:
             names = ", ".join(sorted(unknown_fields))
-            raise _unknown(
+            raise _unknown_command_error(
                 f"the command {envelope.kind!r} with fields that this release does not know: {names}"
             ) from None
         raise UsageError(f"found wrong fields for the command {envelope.kind!r}: {error}") from None
-    if caller is not None and caller.role not in GIVEN:
-        raise _unknown(f"the command {envelope.kind!r} of a caller with the role {caller.role!r}")
+    if caller is not None and caller.role not in ASSIGNABLE_ROLES:
+        raise _unknown_command_error(f"the command {envelope.kind!r} of a caller with the role {caller.role!r}")
     return command, caller
 
 
-def _strange(fields: Raw, command_type: type[Command]) -> set[str]:
+def _unknown_fields(fields: Raw, command_type: type[Command]) -> set[str]:
     try:
         return record.unpack(fields, dict[str, Raw]).keys() - set(command_type.__struct_encode_fields__)
     except ValueError:
         return set()
 
 
-def _unknown(description: str, hint: str = UPGRADE_HINT) -> UnknownCommand:
-    return UnknownCommand(f"found {description}", hint=hint)
+def _unknown_command_error(description: str, hint: str = UPGRADE_HINT) -> UnknownCommandError:
+    return UnknownCommandError(f"found {description}", hint=hint)

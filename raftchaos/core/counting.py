@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.core.answers import listing
+from raftchaos.core.answers import join_names
 from raftchaos.core.state import ClusterState
 from raftchaos.model.resolved import ResolvedFault
 from raftchaos.model.runs import Run
@@ -15,7 +15,7 @@ from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 
 
-def counted(state: ClusterState) -> list[Run]:
+def runs_in_blast_radius(state: ClusterState) -> list[Run]:
     """Return the runs whose faults may be active: live runs, and those that could not be reverted."""
     return [run for run in state.runs.values() if run.live] + list(state.unreverted.values())
 
@@ -25,7 +25,7 @@ def nodes_of(runs: Sequence[Run]) -> set[str]:
     return {run.node for run in runs}
 
 
-def types_of(state: ClusterState, run: Run) -> frozenset[str]:
+def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
     """Return a key for each fault of a run, or an empty set if the run's task has ended.
 
     Runs that share a key must not share a target. The key is the fault's type. For a fault on the node's proxies it
@@ -35,10 +35,12 @@ def types_of(state: ClusterState, run: Run) -> frozenset[str]:
     if task is None:
         return frozenset()
     run_step = task.orchestration.steps[run.id.step : run.id.step + 1]  # The slice is empty for an unknown step.
-    return frozenset(fault.type if step.pod_rules else _matched(fault) for step in run_step for fault in step.faults)
+    return frozenset(
+        fault.type if step.pod_rules else _key_with_matcher(fault) for step in run_step for fault in step.faults
+    )
 
 
-def _matched(fault: ResolvedFault) -> str:
+def _key_with_matcher(fault: ResolvedFault) -> str:
     match = fault.common.match
     return f"{fault.type} {msgspec.json.encode(match, order='sorted').decode()}" if match else fault.type
 
@@ -59,13 +61,13 @@ class BlastRadius:
 
     def __init__(self, state: ClusterState) -> None:
         self.state = state
-        self._runs = counted(state)
+        self._runs = runs_in_blast_radius(state)
         running = [task for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
-        self._running = sorted(running, key=lambda task: task.id)
+        self._running_tasks = sorted(running, key=lambda task: task.id)
         pod_limits = [task.orchestration.limits.max_pods for task in running]
-        self._fewest_pods = min((limit for limit in pod_limits if limit is not None), default=None)
+        self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
 
-    def must_wait(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str:
+    def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str:
         """Return why a run may not start on this node yet, or an empty string if it may start.
 
         The rules are:
@@ -77,27 +79,29 @@ class BlastRadius:
         """
         affected_nodes = nodes_of(self._runs) | {node}
         limiting_task = next(
-            (other_task for other_task in self._running if len(affected_nodes) > other_task.max_nodes), None
+            (other_task for other_task in self._running_tasks if len(affected_nodes) > other_task.max_nodes), None
         )
         if limiting_task is not None:
             return (
                 f"limit: {len(affected_nodes)} nodes would have faults, "
                 f"the task {limiting_task.id} allows {limiting_task.max_nodes}"
             )
-        if self._fewest_pods is not None:
+        if self._strictest_pod_limit is not None:
             pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
-            if len(pods) > self._fewest_pods:
-                return f"limit: {len(pods)} pods would have faults, a running task allows {self._fewest_pods}"
-        keys = types_of(self.state, run)
+            if len(pods) > self._strictest_pod_limit:
+                return f"limit: {len(pods)} pods would have faults, a running task allows {self._strictest_pod_limit}"
+        keys = fault_keys(self.state, run)
         busy_targets = {
             target
             for other in self._runs
-            if other.node == node and not keys.isdisjoint(types_of(self.state, other) or keys)
+            if other.node == node and not keys.isdisjoint(fault_keys(self.state, other) or keys)
             for target in other.targets
         }
         shared_targets = sorted(busy_targets.intersection(targets))
         if shared_targets:
-            return f"overlapping target: another run injects the same fault into {listing(shared_targets, 3)} of {node}"
+            return (
+                f"overlapping target: another run injects the same fault into {join_names(shared_targets, 3)} of {node}"
+            )
         task_runs = [other for other in self._runs if other.id.task == task.id]
         other_nodes = sorted(nodes_of(task_runs) - {node})
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:

@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.model.events import Event
 
-_EVENTS_KEPT: Final = 10_000
+_MAX_EVENTS: Final = 10_000
 """How far back an event stream can be resumed."""
 _LAST_EVENT_NUMBER: Final = 2**31 - 1
 
@@ -21,20 +21,20 @@ Subscriber = Callable[[Event], None]
 class EventLog:
     """A ring buffer of events with subscribers. It is not part of the replicated state."""
 
-    def __init__(self, capacity: int = _EVENTS_KEPT) -> None:
+    def __init__(self, capacity: int = _MAX_EVENTS) -> None:
         self._events: deque[Event] = deque(maxlen=capacity)
         self._subscribers: list[Subscriber] = []
-        self._floor = (0, 0)
+        self._last_dropped_position = (0, 0)
 
     @property
-    def floor(self) -> tuple[int, int]:
+    def last_dropped_position(self) -> tuple[int, int]:
         """The position of the newest event that is no longer buffered, or (0, 0) if none is missing."""
-        return self._floor
+        return self._last_dropped_position
 
     @property
-    def last(self) -> tuple[int, int]:
+    def last_position(self) -> tuple[int, int]:
         """The position of the newest event, or `last_dropped_position` if the buffer is empty."""
-        return (self._events[-1].index, self._events[-1].number) if self._events else self._floor
+        return (self._events[-1].index, self._events[-1].number) if self._events else self._last_dropped_position
 
     def after(self, index: int, number: int) -> list[Event]:
         """Return the buffered events after this position, oldest first.
@@ -67,7 +67,7 @@ class EventLog:
         errors: list[str] = []
         for event in events:
             if len(self._events) == self._events.maxlen:
-                self._floor = (self._events[0].index, self._events[0].number)
+                self._last_dropped_position = (self._events[0].index, self._events[0].number)
             self._events.append(event)
             for subscriber in tuple(self._subscribers):
                 try:
@@ -77,7 +77,7 @@ class EventLog:
                     errors.append(f"{subscriber!r} raised {type(error).__name__}: {error}")
         return errors
 
-    def restart(self, index: int) -> None:
+    def reset(self, index: int) -> None:
         """Clear the buffer after restoring a snapshot, which has no events up to its `index`."""
         self._events.clear()
-        self._floor = (index, _LAST_EVENT_NUMBER)
+        self._last_dropped_position = (index, _LAST_EVENT_NUMBER)

@@ -10,15 +10,15 @@ from msgspec import field
 from raftchaos.model.api.analytics import Insight
 from raftchaos.records.record import Record
 
-LIMITED: Final = ("cpu_percent", "memory_percent", "disk_percent")
+EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")
 """The gauges of the resources that can run out."""
-FORETOLD: Final = ("total_events", "error_ratio", "latency_p95", *LIMITED)
+FORECAST_METRICS: Final = ("total_events", "error_ratio", "latency_p95", *EXHAUSTIBLE_RESOURCES)
 """The metrics for which the analyst generates insights (short-term forecasts)."""
 
-TOO_FEW: Final = "tooFewMinutes"
-GAPS: Final = "gaps"
-MODEL: Final = "model"
-FAILURES: Final = (TOO_FEW, GAPS, MODEL)
+TOO_FEW_MINUTES: Final = "tooFewMinutes"
+TOO_MANY_GAPS: Final = "gaps"
+MODEL_FIT_FAILED: Final = "model"
+FORECAST_FAILURE_REASONS: Final = (TOO_FEW_MINUTES, TOO_MANY_GAPS, MODEL_FIT_FAILED)
 """The reasons for a failed forecast: too few minutes without faults were recorded, the series has too many gaps, or one
 of the candidate models could not be fitted and was skipped.
 """
@@ -42,31 +42,31 @@ class AnalystReport(Record, frozen=True, tag=True):
 
     anomalies: tuple[tuple[str, str, bool, int], ...] = ()
     """The number of incidents since the analyst started, as (type, severity, explained by a fault, count)."""
-    worst: float = math.nan
+    max_severity: float = math.nan
     """The highest severity among the open incidents, from 0 to 1."""
-    unexpected: float = math.nan
+    max_unexpected_severity: float = math.nan
     """The highest severity among the open incidents that no fault explains."""
-    examined: float = 0.0
+    analyzed_until: float = 0.0
     """The time up to which every minute has been analyzed, in seconds since the epoch."""
-    unexplained: tuple[tuple[float, str], ...] = ()
+    unexplained_incidents: tuple[tuple[float, str], ...] = ()
     """The start time and description of the most severe incidents that no fault explains."""
-    usual: float = math.nan
+    usual_latency_ms: float = math.nan
     """The usual 95th percentile of latency, in milliseconds."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
-    error: float = math.nan
+    forecast_error: float = math.nan
     """The median error ratio of the newest insights whose outcome is known."""
-    coverage: float = math.nan
+    forecast_coverage: float = math.nan
     """The fraction of insights with a known outcome whose interval contained it."""
-    due: dict[str, Insight] = field(default_factory=dict)
+    due_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest insight whose outcome is known, by metric."""
-    open: dict[str, Insight] = field(default_factory=dict)
+    pending_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest insight that is not yet due, by metric."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
     """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
-    failed: dict[str, int] = field(default_factory=dict)
+    forecast_failures: dict[str, int] = field(default_factory=dict)
     """The number of failed forecasts, by reason (`FORECAST_FAILURE_REASONS`)."""
-    dropped: dict[str, int] = field(default_factory=dict)
+    dropped_events: dict[str, int] = field(default_factory=dict)
     """The number of dropped events, by reason."""
-    detections: list[int] = field(default_factory=list)
+    detection_delays: list[int] = field(default_factory=list)
     """A packed `LogHistogram` of the milliseconds from the start of a fault to the incident that it explains."""

@@ -15,13 +15,13 @@ from msgspec import Struct
 
 from raftchaos import limits
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Deal, Seen
+from raftchaos.core.tickets import Assignment, TrialReport
 from raftchaos.model.api.cluster import Quorum
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.resolved import ResolvedStep
 
 
-class Entry(NamedTuple):
+class CommittedEntry(NamedTuple):
     """A committed command, as the state machine receives it."""
 
     index: int  # type: ignore[assignment]  # The field shadows `tuple.index`.
@@ -39,7 +39,7 @@ class Entry(NamedTuple):
     """The command, as encoded by `raftchaos.core.commands.encode`."""
 
 
-class Outcome(NamedTuple):
+class ProposalResult(NamedTuple):
     """The result of a proposal."""
 
     index: int  # type: ignore[assignment]  # The field shadows `tuple.index`.
@@ -51,7 +51,7 @@ class Outcome(NamedTuple):
 class StateMachine(Protocol):
     """A deterministic state machine that the replicated log drives from the event loop's thread."""
 
-    def apply(self, entry: Entry) -> object:
+    def apply(self, entry: CommittedEntry) -> object:
         """Apply a committed entry and return the result as a dict that msgpack can encode. Must not raise."""
         ...
 
@@ -97,7 +97,7 @@ def needs_new_cluster(voter_count: int, recovering_count: int) -> bool:
     return recovering_count > 0 and voter_count - recovering_count < majority
 
 
-class LogFigures(NamedTuple):
+class ReplicaMetrics(NamedTuple):
     """Metrics of a replica that its status does not include."""
 
     entries: int
@@ -117,7 +117,9 @@ class ReplicatedLog(Protocol):
         """Return the current status. The call is cheap."""
         ...
 
-    async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
+    async def propose(
+        self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
+    ) -> ProposalResult:
         """Replicate a command and wait until this peer has applied it.
 
         The command is forwarded to the leader. After a leader change it is retried with the same request ID, until
@@ -191,7 +193,7 @@ class ReplicatedLog(Protocol):
         """Remove a voter or observer. Only the leader may call this; if it removes itself, it hands over."""
         ...
 
-    def behind(self) -> dict[str, int]:
+    def replication_lag(self) -> dict[str, int]:
         """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
         ...
 
@@ -217,7 +219,7 @@ class Lease(Protocol):
         """The number of the lease, or 0 before the first. An expired lease is never extended; a new epoch begins."""
         ...
 
-    def running(self, now: float) -> bool:
+    def is_valid(self, now: float) -> bool:
         """Return whether a fault may be injected at this time of `Clock.boot()`."""
         ...
 
@@ -283,7 +285,7 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def active(self) -> dict[str, tuple[str, str]]:
+    async def active_keys(self) -> dict[str, tuple[str, str]]:
         """Return the type and proxy of each active fault by key, as the data plane itself reports them.
 
         Raises:
@@ -295,7 +297,7 @@ class ProxyControl(Protocol):
         """Drop the counters of a reverted fault. The call is idempotent."""
         ...
 
-    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         """Send an assignment to the `explore` faults keyed `<key_prefix>@<proxy>`, and collect their trial report.
 
         The assignment replaces the previous one. With None, the previous one stays until it expires. The report covers
@@ -323,11 +325,11 @@ class ProxyControl(Protocol):
         ...
 
     @property
-    def cells_dropped(self) -> int:
+    def dropped_buckets(self) -> int:
         """The number of traffic buckets that were dropped since the start because they were not taken in time."""
         ...
 
-    def take_cells(self) -> list[bytes]:
+    def take_buckets(self) -> list[bytes]:
         """Remove and return the buffered traffic buckets, one per second and oldest first, without blocking.
 
         The buffer is bounded. `raftchaos.core.measures.cells` defines the encoding.
@@ -340,7 +342,7 @@ class ProxyControl(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Revert:
+class RevertResult:
     """The result of reverting a run."""
 
     ok: bool
@@ -351,7 +353,7 @@ class Revert:
     """The reason why some faults are not reverted."""
 
 
-Deeds = Sequence[Mapping[str, str]]
+DryRunDetails = Sequence[Mapping[str, str]]
 """For each step of an experiment, a description by node of effects that the document does not spell out."""
 
 
@@ -382,7 +384,7 @@ class RunExecutor(Protocol):
         """
         ...
 
-    async def foretell(self, step: ResolvedStep) -> tuple[str, ...]:
+    async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
         """Describe, for each fault and target, the effects that the step does not spell out.
 
         An example is how many bytes of which file system it would fill. The call changes nothing, and raises the same
@@ -404,15 +406,15 @@ class RunExecutor(Protocol):
         """
         ...
 
-    async def revert(self, run: str) -> Revert:
+    async def revert(self, run: str) -> RevertResult:
         """Revert all faults of a run. The call is idempotent, and reports failures in its result."""
         ...
 
-    def uses(self, run: str) -> tuple[tuple[str, str], ...]:
+    def injections(self, run: str) -> tuple[tuple[str, str], ...]:
         """Return the fault type and the target of each injection of a started run."""
         ...
 
-    def troubles(self) -> Mapping[str, str]:
+    def early_end_reasons(self) -> Mapping[str, str]:
         """Return the active runs that have to end early, each with the reason.
 
         Usually the run has failed, because a fault ended by itself or could not be switched on or off. Two reasons are
@@ -421,22 +423,22 @@ class RunExecutor(Protocol):
         """
         ...
 
-    def happened(self) -> dict[str, bool]:
+    def one_shot_outcomes(self) -> dict[str, bool]:
         """Return, for each one-shot run in the undo journal, whether it is known to have taken effect.
 
         False means that it may have: the peer exited between performing the action and recording it.
         """
         ...
 
-    def untouched(self, run: str) -> str | None:
+    def describe_ineffective_faults(self, run: str) -> str | None:
         """Return a sentence that names the faults of a reverted run that had no effect, or None if all had one."""
         ...
 
-    def reverted(self) -> dict[str, tuple[dict[str, int], ...]]:
+    def reverted_runs(self) -> dict[str, tuple[dict[str, int], ...]]:
         """Return the effects of each run that the undo journal marks as reverted, including by the reaper."""
         ...
 
-    def unfinished(self) -> frozenset[str]:
+    def unfinished_runs(self) -> frozenset[str]:
         """Return the runs whose undo record is still open."""
         ...
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from itertools import product
 
 from raftchaos import limits
-from raftchaos.core.counting import counted, nodes_of, pods_of, types_of
+from raftchaos.core.counting import fault_keys, nodes_of, pods_of, runs_in_blast_radius
 from raftchaos.core.progress import slot_of
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import NodeStatus
@@ -18,20 +18,27 @@ from raftchaos.model.runs import ANY_NODE, Run, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 
-_STARTED = (RunStatus.GRANTED, RunStatus.ACTIVE)
+_STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
 
 
 def check(state: ClusterState) -> list[str]:
     """Return a message for each invariant that the state violates."""
-    return [*belongs(state), *_nodes(state), *_limits(state), *_tasks(state), *_halts(state), *_bounds(state)]
+    return [
+        *check_integrity(state),
+        *_check_live_runs(state),
+        *_check_blast_radius(state),
+        *_check_tasks(state),
+        *_check_halts(state),
+        *_check_sizes(state),
+    ]
 
 
-def belongs(state: ClusterState) -> list[str]:
+def check_integrity(state: ClusterState) -> list[str]:
     """Return a message for each inconsistent key or dangling reference. A snapshot with any is rejected."""
-    return [*_keys(state), *_references(state)]
+    return [*_check_keys(state), *_check_references(state)]
 
 
-def _keys(state: ClusterState) -> Iterator[str]:
+def _check_keys(state: ClusterState) -> Iterator[str]:
     tables: Iterable[tuple[str, dict[object, object]]] = (
         ("node", {key: node.name for key, node in state.nodes.items()}),
         ("task", {key: task.id for key, task in state.tasks.items()}),
@@ -49,7 +56,7 @@ def _keys(state: ClusterState) -> Iterator[str]:
     yield from (f"the halt {key} is lifted and in force" for key in sorted(state.halts) if key in state.lifted)
 
 
-def _references(state: ClusterState) -> Iterator[str]:
+def _check_references(state: ClusterState) -> Iterator[str]:
     for key in sorted(state.runs):
         run = state.runs[key]
         task = state.tasks.get(key.task)
@@ -69,7 +76,7 @@ def _references(state: ClusterState) -> Iterator[str]:
             yield f"the unreverted run {key} is on {run.node}, which is not a node"
 
 
-def _nodes(state: ClusterState) -> Iterator[str]:
+def _check_live_runs(state: ClusterState) -> Iterator[str]:
     for key in sorted(state.runs):
         run = state.runs[key]
         if not run.live:
@@ -83,19 +90,19 @@ def _nodes(state: ClusterState) -> Iterator[str]:
             yield f"the run {key} is {run.status} and was never granted"
 
 
-def _limits(state: ClusterState) -> Iterator[str]:
+def _check_blast_radius(state: ClusterState) -> Iterator[str]:
     """Check guarantees G5 and G7 of `docs/guarantees.md`.
 
     A sequential task is on one node, no two runs inject the same fault into one target, and no limit is exceeded. A
     task's limits apply only while it has faults of its own; otherwise it merely waits.
     """
-    runs = counted(state)
+    runs = runs_in_blast_radius(state)
     affected_nodes = nodes_of(runs)
     pods = pods_of(state, runs)
     for key in sorted(state.tasks):
         task = state.tasks[key]
         task_runs = [run for run in runs if run.id.task == key]
-        has_started = any(run.status in _STARTED for run in task_runs)
+        has_started = any(run.status in _STARTED_STATUSES for run in task_runs)
         if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
             yield f"{len(affected_nodes)} nodes are under faults, the task {key} allows {task.max_nodes}"
         max_pods = task.orchestration.limits.max_pods
@@ -105,21 +112,21 @@ def _limits(state: ClusterState) -> Iterator[str]:
             yield f"the sequential task {key} is on {sorted(nodes_of(task_runs))}"
     run_by_injection: dict[tuple[str, str, str], str] = {}
     for run in sorted(runs, key=lambda run: run.id):
-        for target, fault in product(run.targets, sorted(types_of(state, run))):
+        for target, fault in product(run.targets, sorted(fault_keys(state, run))):
             first_run = run_by_injection.setdefault((run.node, target, fault), str(run.id))
             if first_run != str(run.id):
                 yield f"{target} of {run.node} is under {fault} of {first_run} and {run.id}"
 
 
-def _tasks(state: ClusterState) -> Iterator[str]:
+def _check_tasks(state: ClusterState) -> Iterator[str]:
     runs_by_task: dict[str, list[Run]] = {key: [] for key in state.tasks}
     for run in state.runs.values():
         runs_by_task.get(run.id.task, []).append(run)
     for key in sorted(state.tasks):
-        yield from _task(state.tasks[key], sorted(runs_by_task[key], key=lambda run: run.id))
+        yield from _check_task(state.tasks[key], sorted(runs_by_task[key], key=lambda run: run.id))
 
 
-def _task(task: Task, runs: list[Run]) -> Iterator[str]:
+def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:
     statuses = {run.status for run in runs}
     running_statuses = {RunStatus.PLANNED, RunStatus.GRANTED, RunStatus.ACTIVE}
     if task.status is not TaskStatus.RUNNING and statuses & running_statuses:
@@ -145,7 +152,7 @@ def _task(task: Task, runs: list[Run]) -> Iterator[str]:
             live_step_nodes.add((run.id.step, run.node))
 
 
-def _halts(state: ClusterState) -> Iterator[str]:
+def _check_halts(state: ClusterState) -> Iterator[str]:
     if not state.halted:
         return
     for key in sorted(state.tasks):
@@ -153,22 +160,22 @@ def _halts(state: ClusterState) -> Iterator[str]:
             yield f"the cluster is halted and the task {key} is {state.tasks[key].status}"
 
 
-def _bounds(state: ClusterState) -> Iterator[str]:
+def _check_sizes(state: ClusterState) -> Iterator[str]:
     bounds = (
-        ("nodes", len(state.nodes), limits.NODES),
-        ("unfinished tasks", len(state.tasks), limits.TASKS_UNFINISHED),
-        ("finished tasks", len(state.finished), limits.TASKS_FINISHED),
-        ("forgotten tasks", len(state.forgotten), limits.TASK_IDS_REMEMBERED),
-        ("halts", len(state.halts), limits.HALTS),
-        ("lifted halts", len(state.lifted), limits.HALTS_LIFTED),
-        ("API tokens", len(state.access.tokens), 2 * limits.API_TOKENS),
-        ("join tokens", len(state.access.joins), 2 * limits.JOIN_TOKENS),
+        ("nodes", len(state.nodes), limits.MAX_NODES),
+        ("unfinished tasks", len(state.tasks), limits.MAX_UNFINISHED_TASKS),
+        ("finished tasks", len(state.finished), limits.MAX_FINISHED_TASKS),
+        ("forgotten tasks", len(state.forgotten), limits.MAX_RETIRED_TASK_IDS),
+        ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
+        ("lifted halts", len(state.lifted), limits.MAX_LIFTED_HALTS),
+        ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
+        ("join tokens", len(state.access.joins), 2 * limits.MAX_JOIN_TOKENS),
         ("trusted CAs", len(state.access.authorities), 2),
-        ("revoked data directories", len(state.access.revoked), limits.REVOKED),
+        ("revoked data directories", len(state.access.revoked), limits.MAX_REVOKED_DIRECTORIES),
     )
     yield from (f"{size} {label}, at most {max_size}" for label, size, max_size in bounds if size > max_size)
     yield from (
         f"the finished task {key} takes {len(data)} bytes"
         for key, data in state.finished.items()
-        if len(data) > limits.TASK_ENCODED
+        if len(data) > limits.MAX_FINISHED_TASK_BYTES
     )

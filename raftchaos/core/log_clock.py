@@ -7,7 +7,7 @@ from typing import Final
 from raftchaos.clock import Clock
 from raftchaos.core.machine import ReplicatedState
 
-STEP: Final = 1.0
+MAX_DRIFT_SECONDS: Final = 1.0
 """A wall clock that deviates from the expected time by more than this is assumed to have been set."""
 
 
@@ -22,23 +22,23 @@ class LogClock:
 
     def __init__(self, clock: Clock, machine: ReplicatedState) -> None:
         self._machine = machine
-        self._wall = clock.wall
+        self._system_wall = clock.wall
         self.boot = clock.boot
-        self._expected: float | None = None
+        self._boot_offset: float | None = None
         """Log time minus this machine's boot clock, in seconds."""
 
     def wall(self) -> float:
         """Return log time in seconds since the Unix epoch."""
-        now = self._wall()
+        now = self._system_wall()
         boot = self.boot()
         if self._machine.state.tasks:
-            if self._expected is not None and abs(now - boot - self._expected) > STEP:
-                now = boot + self._expected
+            if self._boot_offset is not None and abs(now - boot - self._boot_offset) > MAX_DRIFT_SECONDS:
+                now = boot + self._boot_offset
             # Without the extra half millisecond, rounding could produce an earlier timestamp.
             now = max(now, (self._machine.wall_ms + 0.5) / 1000)
-        self._expected = now - boot
+        self._boot_offset = now - boot
         return now
 
-    def follow(self, wall_ms: int) -> None:
+    def sync_to_leader(self, wall_ms: int) -> None:
         """Adopt the leader's log time."""
-        self._expected = wall_ms / 1000 - self.boot()
+        self._boot_offset = wall_ms / 1000 - self.boot()

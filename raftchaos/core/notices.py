@@ -44,7 +44,7 @@ class Notice(Record, frozen=True):
     """The codes of the reasons for a verdict, the main reason first."""
 
     @property
-    def place(self) -> tuple[int, int]:
+    def position(self) -> tuple[int, int]:
         """The log index and number of the event, for sorting."""
         index, _, number = self.id.partition("-")
         return int(index), int(number)

@@ -16,17 +16,17 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core import reasons
-from raftchaos.core.targeting import wanted_of
+from raftchaos.core.targeting import selection_size
 from raftchaos.model.reasons.execution import RolloutPosition
 from raftchaos.model.resolved import Pod, ResolvedStep
 from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
 
-NOTHING_LEFT: Final = 0.1
+MIN_REMAINING_SECONDS: Final = 0.1
 """A run that is cut short with no more than this remaining counts as complete."""
 
-ASSIGNED: Final = frozenset({CoordinationMode.LEADER_ASSIGNED, CoordinationMode.PEER_TO_PEER})
+ASSIGNED_MODES: Final = frozenset({CoordinationMode.LEADER_ASSIGNED, CoordinationMode.PEER_TO_PEER})
 """The modes in which a slot is not tied to a node, so that another node can take over."""
 
 
@@ -50,18 +50,18 @@ class SlotState(StrEnum):
     """The step's condition does not hold."""
 
 
-_BY_REASON: Final = {
-    reasons.BROKE: SlotState.SUCCEEDED,
-    reasons.NOT_WANTED: SlotState.OMITTED,
+_STATE_BY_REASON: Final = {
+    reasons.STAGE_BROKE_SERVICE: SlotState.SUCCEEDED,
+    reasons.CONDITION_FALSE: SlotState.OMITTED,
 }
 
-FAILING: Final = frozenset({SlotState.FAILED, SlotState.LOST})
-UNSETTLED: Final = frozenset({SlotState.EMPTY, SlotState.OPEN, SlotState.AGAIN})
+FAILING_STATES: Final = frozenset({SlotState.FAILED, SlotState.LOST})
+UNSETTLED_STATES: Final = frozenset({SlotState.EMPTY, SlotState.OPEN, SlotState.AGAIN})
 
 
-def takers(task: Task) -> int:
+def nodes_per_step(task: Task) -> int:
     """Return how many nodes run each step of a peerToPeer task."""
-    count = wanted_of(task.orchestration.targets, len(task.targets))
+    count = selection_size(task.orchestration.targets, len(task.targets))
     return max(1, count if count is not None else 1)
 
 
@@ -71,11 +71,11 @@ def slots(task: Task, step: int, iteration: int = 1) -> tuple[str, ...]:
     if mode is CoordinationMode.LEADER_ASSIGNED:
         return ("",)
     if mode is CoordinationMode.PEER_TO_PEER:
-        return tuple(str(number) for number in range(takers(task)))
+        return tuple(str(number) for number in range(nodes_per_step(task)))
     return task.orchestration.steps[step].nodes or task.targets_in(iteration)
 
 
-def width(task: Task) -> int:
+def max_concurrent_nodes(task: Task) -> int:
     """Return the largest number of nodes that run one step at the same time."""
     if not task.targets or task.orchestration.mode is CoordinationMode.SEQUENTIAL:
         return min(len(task.targets), 1)
@@ -91,7 +91,7 @@ def slot_of(task: Task, run: RunId) -> str:
     if mode is CoordinationMode.LEADER_ASSIGNED:
         return ""
     if mode is CoordinationMode.PEER_TO_PEER:
-        return str((run.attempt - 1) % takers(task))
+        return str((run.attempt - 1) % nodes_per_step(task))
     return run.node
 
 
@@ -109,7 +109,7 @@ class Progress:
         for run in sorted(self.runs, key=lambda run: run.id.attempt):
             self._slots.setdefault((run.id.iteration, run.id.step, slot_of(task, run.id)), []).append(run)
 
-    def at(self, iteration: int) -> Progress:
+    def for_iteration(self, iteration: int) -> Progress:
         """Return a view of the same task whose queries refer to another iteration."""
         view = copy.copy(self)
         view.iteration = iteration
@@ -123,7 +123,7 @@ class Progress:
         return RolloutPosition(self.iteration, self.task.iterations, len(self.task.targets_in(self.iteration)))
 
     @property
-    def begun(self) -> Iterable[tuple[int, str]]:
+    def started_slots(self) -> Iterable[tuple[int, str]]:
         """The step and name of each slot that has a run."""
         return [(step, slot) for iteration, step, slot in self._slots if iteration == self.iteration]
 
@@ -139,10 +139,10 @@ class Progress:
         """Return the state of each slot of a step."""
         return {slot: self.state(step, slot) for slot in slots(self.task, step, self.iteration)}
 
-    def takes_place(self, step: int) -> bool | None:
+    def condition_held(self, step: int) -> bool | None:
         """Return whether a step's condition held when the step was planned, or None if it is not planned yet."""
         runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
-        return all(run.reason != reasons.NOT_WANTED for run in runs) if runs else None
+        return all(run.reason != reasons.CONDITION_FALSE for run in runs) if runs else None
 
     def next_run(self, step: int, slot: str, node: str) -> tuple[RunId, float]:
         """Return the ID and the duration in seconds of a slot's next attempt on `node`."""
@@ -150,7 +150,7 @@ class Progress:
         task = self.task
         if task.orchestration.mode is CoordinationMode.PEER_TO_PEER:
             node = ANY_NODE
-            attempt = attempts[-1].id.attempt + takers(task) if attempts else int(slot) + 1
+            attempt = attempts[-1].id.attempt + nodes_per_step(task) if attempts else int(slot) + 1
         else:
             attempt = attempts[-1].id.attempt + 1 if attempts else 1
         full_duration = task.orchestration.steps[step].duration_seconds
@@ -160,7 +160,7 @@ class Progress:
             cut_short = [run for run in step_runs if run.reason in reasons.CUT_SHORT]
             if cut_short:
                 latest = max(cut_short, key=lambda run: run.ended_ms)
-                full_duration = max(seconds_left(latest), NOTHING_LEFT)
+                full_duration = max(seconds_left(latest), MIN_REMAINING_SECONDS)
         repeats_fault_set = attempts and attempts[-1].survival is not None and step == task.searched.again
         duration = full_duration if repeats_fault_set else next_duration(attempts, full_duration)
         return RunId(task.id, self.iteration, step, node, attempt), duration
@@ -174,22 +174,26 @@ class Progress:
         backoff = self.task.orchestration.steps[step].backoff_seconds or 0.0
         return attempts[-1].ended_ms + int(backoff * 1000 * 2 ** (failures - 1))
 
-    def ended_ms(self, step: int) -> int:
+    def step_ended_ms(self, step: int) -> int:
         """Return when the last run of a step ended, or 0 if none has."""
         return max((run.ended_ms for run in self.runs if run.id.step == step), default=0)
 
     @property
-    def off_ms(self) -> int:
+    def last_ended_ms(self) -> int:
         """The time at which the task's most recent run ended, or 0 if none has."""
         return max((run.ended_ms for run in self.runs), default=0)
 
     @property
-    def seeks_pods(self) -> bool:
+    def needs_pod_lookup(self) -> bool:
         """Whether pods may have been replaced, and so must be looked up again before the next runs."""
         task = self.task
-        return task.orchestration.in_pods and task.orchestration.steps[0].retarget and self.off_ms > task.pods_ms
+        return (
+            task.orchestration.targets_pods
+            and task.orchestration.steps[0].retarget
+            and self.last_ended_ms > task.pods_ms
+        )
 
-    def after_replacing(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:
+    def pods_after_replacement(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:
         """Return the pods that a step should target, given the pods that exist now.
 
         The number of pods never grows. Nodes on which the step is running or over keep their old pods, so that a
@@ -204,7 +208,7 @@ class Progress:
             (pod for pod in current_pods if pod.node not in retained_nodes), key=lambda pod: pod not in previous_pods
         )
         # A run with more pods than the limit allows would wait forever.
-        max_per_node = self.task.orchestration.limits.max_pods or limits.PODS
+        max_per_node = self.task.orchestration.limits.max_pods or limits.MAX_STEP_PODS
         candidate_nodes = [pod.node for pod in candidates]
         within_limit = [
             pod for index, pod in enumerate(candidates) if candidate_nodes[:index].count(pod.node) < max_per_node
@@ -213,13 +217,17 @@ class Progress:
 
     def is_over(self, step: int) -> bool:
         """Return whether all slots of a step have reached a final state."""
-        return UNSETTLED.isdisjoint(self.states(step).values())
+        return UNSETTLED_STATES.isdisjoint(self.states(step).values())
 
     @property
-    def coming(self) -> Progress:
+    def for_next_runs(self) -> Progress:
         """A view of the same task for the iteration to which its next runs belong."""
         iteration_is_over = all(map(self.is_over, range(len(self.task.orchestration.steps))))
-        return self.at(self.iteration + 1) if iteration_is_over and self.iteration < self.task.iterations else self
+        return (
+            self.for_iteration(self.iteration + 1)
+            if iteration_is_over and self.iteration < self.task.iterations
+            else self
+        )
 
     @property
     def all_ended(self) -> bool:
@@ -230,13 +238,13 @@ class Progress:
 def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a slot with these attempts."""
     if task.orchestration.explore is None:
-        return _of_step(task, step, attempts)
-    if step.drawn:
-        return _of_set(task, step, attempts)
-    return _of_search(task, step, attempts)
+        return _ordinary_slot_state(task, step, attempts)
+    if step.fault_set:
+        return _fault_set_slot_state(task, step, attempts)
+    return _exploration_slot_state(task, step, attempts)
 
 
-def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
+def _ordinary_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     if not attempts:
         return SlotState.EMPTY
     last = attempts[-1]
@@ -251,22 +259,22 @@ def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotSta
     if last.status is RunStatus.FAILED:
         may_retry = step.backoff_seconds is not None and counted_attempts <= step.retries
         return SlotState.AGAIN if may_retry and not any(fault.one_shot for fault in step.faults) else SlotState.FAILED
-    if last.reason in _BY_REASON:
-        return _BY_REASON[last.reason]
+    if last.reason in _STATE_BY_REASON:
+        return _STATE_BY_REASON[last.reason]
     if last.reason in reasons.CUT_SHORT:
-        return _after_cut(step, last)
-    if last.status is RunStatus.SKIPPED and not _was_due(task, last):
+        return _state_after_cut_short(step, last)
+    if last.status is RunStatus.SKIPPED and not _skip_counts_as_lost(task, last):
         return SlotState.SKIPPED
     if last.reason == reasons.NO_TARGET:
         return SlotState.AGAIN if attempts_without_target < len(task.targets) else SlotState.LOST
     if may_have_happened(step, last):
         return SlotState.LOST
-    if _may_move(task, last) and counted_attempts <= step.retries:
+    if _may_be_reassigned(task, last) and counted_attempts <= step.retries:
         return SlotState.AGAIN
     return SlotState.LOST
 
 
-def _of_search(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
+def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a node's slot in an exploration.
 
     An exploration depends on no particular node, so a lost node does not fail it and may take part again.
@@ -281,12 +289,12 @@ def _of_search(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
     return SlotState.AGAIN if attempts else SlotState.EMPTY
 
 
-def _of_set(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
+def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a slot in an exploration that tries one set of faults per step.
 
     The faults of a set must be active together, so a lost run is repeated only together with all others.
     """
-    state = _of_step(task, step, attempts)
+    state = _ordinary_slot_state(task, step, attempts)
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
         return state
     last = attempts[-1]
@@ -299,11 +307,11 @@ def _of_set(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotStat
     return SlotState.SKIPPED if is_abandoned else state
 
 
-def _after_cut(step: ResolvedStep, run: Run) -> SlotState:
+def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:
     """Return the state of a slot whose run was cut short. If its pods have moved, their new nodes continue."""
     if step.nodes and run.node not in step.nodes:
         return SlotState.SKIPPED
-    return SlotState.AGAIN if seconds_left(run) > NOTHING_LEFT else SlotState.SUCCEEDED
+    return SlotState.AGAIN if seconds_left(run) > MIN_REMAINING_SECONDS else SlotState.SUCCEEDED
 
 
 def may_have_happened(step: ResolvedStep, run: Run) -> bool:
@@ -330,14 +338,14 @@ def next_duration(attempts: Sequence[Run], full_duration: float) -> float:
     return seconds_left(last) if last.reason in reasons.CUT_SHORT else last.duration_seconds
 
 
-def _was_due(task: Task, run: Run) -> bool:
+def _skip_counts_as_lost(task: Task, run: Run) -> bool:
     """Return whether a skipped run counts as lost."""
     if run.reason in reasons.LOST:
         return True
     return task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED and run.reason == reasons.NODE_DRAINED
 
 
-def _may_move(task: Task, run: Run) -> bool:
+def _may_be_reassigned(task: Task, run: Run) -> bool:
     """Return whether another node may repeat a lost run. An offer that no node requested is not repeated."""
     mode = task.orchestration.mode
     if mode is CoordinationMode.PEER_TO_PEER:

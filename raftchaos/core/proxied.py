@@ -9,8 +9,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta
 
-from raftchaos.address import parse_address, parse_ports, parse_service
-from raftchaos.model.pod_probes import PodProbe
+from raftchaos.address import parse_address, parse_port_range, parse_service
+from raftchaos.model.pod_probes import KubeletProbe
 from raftchaos.records.record import Record
 
 NODE_LEASE: Final = "node"
@@ -22,14 +22,14 @@ It covers the faults that are injected through the toxiproxy API.
 """
 LEASES: Final = (NODE_LEASE, MAIN_LEASE)
 
-OWN: Final = "auto"
+AUTO_CERTIFICATE: Final = "auto"
 """A certificate path that tells the peer to generate a certificate for the host of an `https://` upstream."""
 
-INNER_TLS: Final = ("starttls", "refuse")
+INNER_TLS_MODES: Final = ("starttls", "refuse")
 """How a proxy can handle TLS within PostgreSQL and MySQL: terminate it, or tell clients that it is unavailable."""
 
 Text = Annotated[str, Meta(min_length=1, max_length=1024)]
-Instant = Annotated[float, Meta(ge=0, lt=1e12)]
+BootTime = Annotated[float, Meta(ge=0, lt=1e12)]
 """A time in seconds of CLOCK_BOOTTIME."""
 LeaseName = Annotated[str, Meta(pattern=f"^({'|'.join(LEASES)})$")]
 
@@ -68,10 +68,10 @@ class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
 
     def __post_init__(self) -> None:
         parse_address(self.listen)
-        parse_ports(self.ports)
+        parse_port_range(self.ports)
 
 
-class Announced(Record, frozen=True, forbid_unknown_fields=False):
+class AnnouncedServers(Record, frozen=True, forbid_unknown_fields=False):
     """The servers that a proxied cluster has announced."""
 
     servers: tuple[str, ...] = ()
@@ -116,7 +116,7 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
         parse_service(self.upstream)
 
     @property
-    def learns_pinning(self) -> bool:
+    def detects_pinning(self) -> bool:
         """Whether the proxy identifies clients that reject its certificate, so that it can relay them undecrypted."""
         return bool(parse_service(self.upstream)[2] and self.certificate and not self.tls)
 
@@ -133,16 +133,16 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     parameters: dict[str, Any]
     """The fault's parameters, named as in documents."""
     seed: int
-    lease_end: Instant
+    lease_end: BootTime
     """The expiry time of the lease when this specification was made."""
-    began: Instant = 0.0
+    began: BootTime = 0.0
     """The time of the first injection, or 0 for now. It keeps a pulse in phase across restarts of the data plane."""
     lease: LeaseName = NODE_LEASE
     """The lease that covers the fault."""
-    spares: tuple[PodProbe, ...] = ()
+    spares: tuple[KubeletProbe, ...] = ()
     """The kubelet probes that are exempt from the fault."""
 
-    def same_fault(self, other: FaultSpec) -> bool:
+    def is_same_fault(self, other: FaultSpec) -> bool:
         """Return whether both specify the same fault on the same proxy, ignoring leases and start times."""
         return (self.key, self.fault, self.proxy, self.seed, self.parameters) == (
             (other.key, other.fault, other.proxy, other.seed, other.parameters)

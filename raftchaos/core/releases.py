@@ -11,11 +11,11 @@ import re
 from collections.abc import Mapping
 
 from raftchaos.core import commands
-from raftchaos.core.answers import listing
+from raftchaos.core.answers import join_names
 from raftchaos.errors import Refused
 from raftchaos.model.nodes import Node
 
-_RELEASE = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
+_VERSION_PATTERN = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 
 
 def check(command: bytes, nodes: Mapping[str, Node]) -> None:
@@ -27,18 +27,20 @@ def check(command: bytes, nodes: Mapping[str, Node]) -> None:
         Refused: If a node runs a release that is too old.
     """
     kind = commands.kind_of(command)
-    if kind.since == commands.FIRST:
+    if kind.since == commands.FIRST_RELEASE:
         return
-    outdated_nodes = sorted(name for name, node in nodes.items() if _parts(node.version) < _parts(kind.since))
+    outdated_nodes = sorted(
+        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(kind.since)
+    )
     if outdated_nodes:
         raise Refused(
             f"{kind.kind} needs release {kind.since}; these nodes run an older one, or have not reported theirs yet: "
-            f"{listing(outdated_nodes)}",
+            f"{join_names(outdated_nodes)}",
             hint="upgrade them first (`raftchaos node list -o json` shows the version of each), "
             "or `raftchaos node remove` one that is gone for good",
         )
 
 
-def _parts(release: str) -> tuple[int, ...]:
-    match = _RELEASE.match(release)
+def _parse_version(release: str) -> tuple[int, ...]:
+    match = _VERSION_PATTERN.match(release)
     return tuple(map(int, match.groups())) if match else (0, 0, 0)

@@ -7,7 +7,7 @@ that was made after a restart. A task submission is the exception: its request I
 from __future__ import annotations
 
 
-class RequestIds:
+class RequestIdGenerator:
     """Generates the request IDs of one incarnation. A peer must have only one, since two would collide."""
 
     def __init__(self, name: str, incarnation: int) -> None:
@@ -20,6 +20,6 @@ class RequestIds:
         return f"{self._prefix}{self._count}"
 
 
-def of_task(task: str) -> str:
+def submission_request_id(task: str) -> str:
     """Return the request ID for the submission of a task."""
     return f"task:{task}"

@@ -8,24 +8,24 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos.records.record import pack, unpack
 
-_GENERATION: Final = limits.REQUESTS_REMEMBERED // 2
-_GENERATION_BYTES: Final = limits.REQUESTS_BYTES // 2
+_MAX_GENERATION_ENTRIES: Final = limits.MAX_DEDUP_REQUESTS // 2
+_MAX_GENERATION_BYTES: Final = limits.MAX_DEDUP_BYTES // 2
 
-Pair = tuple[str, bytes]
+CachedResult = tuple[str, bytes]
 """A request ID and its encoded result."""
 
 
-class RequestWindow:
+class ResultCache:
     """The results of recent requests, by request ID. Only the state machine changes it.
 
     The cache is part of the replicated state, so every peer forgets the same IDs at the same log index. It has two
     generations, each with half of the capacity. When the younger one is full, the older one is dropped.
     """
 
-    def __init__(self, older: Iterable[Pair] = (), younger: Iterable[Pair] = ()) -> None:
+    def __init__(self, older: Iterable[CachedResult] = (), younger: Iterable[CachedResult] = ()) -> None:
         self._older: dict[str, bytes] = dict(older)
         self._younger: dict[str, bytes] = dict(younger)
-        self._size = sum(len(key) + len(value) for key, value in self._younger.items())
+        self._younger_bytes = sum(len(key) + len(value) for key, value in self._younger.items())
 
     def __len__(self) -> int:
         return len(self._older) + len(self._younger)
@@ -37,7 +37,7 @@ class RequestWindow:
             data = self._older.get(request_id)
         return None if data is None else unpack(data, dict)
 
-    def holds(self, request_id: str) -> bool:
+    def contains(self, request_id: str) -> bool:
         """Return whether the result of a request is cached."""
         return request_id in self._younger or request_id in self._older
 
@@ -46,20 +46,23 @@ class RequestWindow:
         if not request_id:
             return
         data = pack(result)
-        if len(self._younger) >= _GENERATION or self._size + len(request_id) + len(data) > _GENERATION_BYTES:
+        if (
+            len(self._younger) >= _MAX_GENERATION_ENTRIES
+            or self._younger_bytes + len(request_id) + len(data) > _MAX_GENERATION_BYTES
+        ):
             self._older = self._younger
             self._younger = {}
-            self._size = 0
+            self._younger_bytes = 0
         self._younger[request_id] = data
-        self._size += len(request_id) + len(data)
+        self._younger_bytes += len(request_id) + len(data)
 
     def forget_node(self, name: str) -> None:
         """Drop the requests of a removed node, because a new peer with its name would reuse the IDs."""
         prefix = f"{name}:"
         self._older = {key: value for key, value in self._older.items() if not key.startswith(prefix)}
         self._younger = {key: value for key, value in self._younger.items() if not key.startswith(prefix)}
-        self._size = sum(len(key) + len(value) for key, value in self._younger.items())
+        self._younger_bytes = sum(len(key) + len(value) for key, value in self._younger.items())
 
-    def generations(self) -> tuple[list[Pair], list[Pair]]:
+    def generations(self) -> tuple[list[CachedResult], list[CachedResult]]:
         """Return the entries of the older and of the younger generation, in insertion order."""
         return list(self._older.items()), list(self._younger.items())

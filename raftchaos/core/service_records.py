@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from raftchaos.address import HTTPS
 from raftchaos.errors import UsageError
-from raftchaos.model.api.faults import SeenFault
+from raftchaos.model.api.faults import ObservedFault
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
-LAST_NUMBER = 2**31 - 1
+LAST_EVENT_NUMBER = 2**31 - 1
 """An upper bound on event numbers. An `EventId` with this number comes after all events of its index."""
 _MAX_DIGITS = 19
 
@@ -27,7 +27,7 @@ class EventId:
 
     @classmethod
     def parse(cls, text: str) -> EventId:
-        """Parse `INDEX-NUMBER`, or `INDEX` for the position after all events of that index.
+        """Parse `INDEX-NUMBER`, or `INDEX_FILE` for the position after all events of that index.
 
         Raises:
             UsageError: If the text has neither form.
@@ -35,14 +35,14 @@ class EventId:
         index, dash, number = text.partition("-")
         if index.isascii() and index.isdigit() and len(index) <= _MAX_DIGITS:
             if not dash:
-                return cls(int(index), LAST_NUMBER)
+                return cls(int(index), LAST_EVENT_NUMBER)
             if number.isascii() and number.isdigit() and len(number) <= _MAX_DIGITS:
                 return cls(int(index), int(number))
         raise UsageError(f"found the event id {text[:60]!r}, expected INDEX-NUMBER such as 120-0, or an index")
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class EventGap:
     """A marker for missing events in a stream, which the peer has dropped or never saw.
 
     A reader that needs them has to read the tasks again. `after` is the last position that the reader had. `before` is
@@ -54,10 +54,10 @@ class Gap:
 
 
 @dataclass(frozen=True, slots=True)
-class FaultLook:
+class DriftReport:
     """The result of comparing this peer's active faults with its undo journal, for its metrics."""
 
-    seen: tuple[SeenFault, ...] = ()
+    observed: tuple[ObservedFault, ...] = ()
     mismatches: tuple[str, ...] = ()
     """The mark of each fault that disagreed with the undo journal in two consecutive checks."""
     orphans: int = 0
@@ -89,13 +89,13 @@ class ProxyRecord:
     """The reasons why clients may bypass the proxies of the cluster."""
 
     @property
-    def confidential(self) -> bool:
+    def sees_decrypted_traffic(self) -> bool:
         """Whether the proxy sees the plaintext of traffic that TLS protects on either side."""
         return bool(self.certificate) or self.upstream.startswith(HTTPS)
 
 
 @dataclass(frozen=True, slots=True)
-class Gathered:
+class FanoutResult:
     """The responses of other peers to one query, as raw bytes that the caller must validate."""
 
     answers: Mapping[str, bytes]
@@ -105,7 +105,7 @@ class Gathered:
 
 
 @dataclass(frozen=True, slots=True)
-class Health:
+class PeerHealth:
     """The liveness and readiness of this peer."""
 
     live: bool

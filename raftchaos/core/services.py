@@ -11,17 +11,17 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import Any, Protocol
 
 from raftchaos.core.commands import Command
-from raftchaos.core.interfaces import Deeds, Outcome, ReplicaStatus, needs_new_cluster
-from raftchaos.core.measures.traffic import Traffic
-from raftchaos.core.service_records import EventId, Gap, Gathered, Health, ProxyRecord
+from raftchaos.core.interfaces import DryRunDetails, ProposalResult, ReplicaStatus, needs_new_cluster
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.service_records import EventGap, EventId, FanoutResult, PeerHealth, ProxyRecord
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.core.task_records import TaskRecord
-from raftchaos.errors import NoQuorum, error_of_code
+from raftchaos.errors import NoQuorum, error_from_code
 from raftchaos.hints import HINT_KEYS, Hint, RunCommand, decode_hint
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody
-from raftchaos.model.api.faults import ActiveFault, SeenFault
+from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.events import Event
 from raftchaos.model.resolved import ResolvedOrchestration
 
@@ -71,7 +71,7 @@ class AccessServices(Protocol):
         """
         ...
 
-    async def rotate(self) -> str:
+    async def rotate_ca(self) -> str:
         """Start rotating the CA, and return the new CA's fingerprint.
 
         Raises:
@@ -83,7 +83,7 @@ class AccessServices(Protocol):
 class AnalystServices(Protocol):
     """The peer's analyst process, which answers analytics queries."""
 
-    async def ask(self, what: str, **fields: Any) -> bytes:
+    async def query(self, what: str, **fields: Any) -> bytes:
         """Return the response to a query: JSON for the API, or aggregates in their wire format for other peers.
 
         The analyst's own refusals are raised as well.
@@ -98,7 +98,9 @@ class AnalystServices(Protocol):
 class OtherPeers(Protocol):
     """A client for the APIs of the cluster's other peers."""
 
-    async def ask(self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None) -> Gathered:
+    async def query_all(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
+    ) -> FanoutResult:
         """Request `path` under /analytics from all other peers, or from `nodes`, in parallel and with a timeout.
 
         A peer that does not answer, or whose response is too long, is reported in the result.
@@ -108,7 +110,7 @@ class OtherPeers(Protocol):
         """
         ...
 
-    async def pass_on(self, node: str, method: str, target: str, body: bytes) -> bytes:
+    async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         """Forward a request to a node's peer, and return its JSON response.
 
         The other peer sees this peer as the caller, and its refusals are raised here.
@@ -129,7 +131,7 @@ class TaskRecords(Protocol):
         """Return this peer's record of a finished task, or None if it has none."""
         ...
 
-    async def so_far(self, task: str, until_ms: int) -> TaskRecord | None:
+    async def read_unfinished(self, task: str, until_ms: int) -> TaskRecord | None:
         """Return this peer's record of an unfinished task up to `until_ms`, or None if the task is unknown."""
         ...
 
@@ -164,7 +166,7 @@ class PeerServices(Protocol):
         ...
 
     @property
-    def certificate_end(self) -> float:
+    def certificate_expiry(self) -> float:
         """The expiry time of the peer's certificate in seconds since the Unix epoch, or 0 if it has none."""
         ...
 
@@ -209,15 +211,15 @@ class PeerServices(Protocol):
         ...
 
     @property
-    def confirmed(self) -> float:
+    def last_confirmed_at(self) -> float:
         """The last Unix time, in seconds, at which a majority confirmed that this peer was up to date, or 0."""
         ...
 
-    def behind(self) -> Mapping[str, int]:
+    def replication_lag(self) -> Mapping[str, int]:
         """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
         ...
 
-    def health(self) -> Health:
+    def health(self) -> PeerHealth:
         """Return the peer's liveness and readiness, for /healthz and /readyz."""
         ...
 
@@ -233,12 +235,12 @@ class PeerServices(Protocol):
         """Return the faults that are active on this peer, ordered by run."""
         ...
 
-    async def seen_faults(self) -> Sequence[SeenFault]:
+    async def observed_faults(self) -> Sequence[ObservedFault]:
         """Read this peer's faults back from the system, and compare them with the undo journal."""
         ...
 
     @property
-    def unable(self) -> Mapping[str, str]:
+    def unsupported_faults(self) -> Mapping[str, str]:
         """The fault types that this machine cannot inject, each with the reason."""
         ...
 
@@ -258,11 +260,11 @@ class PeerServices(Protocol):
         """Return a consistent backup of the state, in the format of `raftchaos.core.backup`."""
         ...
 
-    async def audit(self, after: int | None, limit: int) -> Sequence[AuditLine]:
+    async def read_audit_trail(self, after: int | None, limit: int) -> Sequence[AuditLine]:
         """Return up to `limit` audit records, oldest first: those after the index `after`, or else the newest."""
         ...
 
-    def events(self, after: EventId | None) -> AsyncGenerator[Event | Gap, None]:
+    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
         """Stream the events after a position, or all future events if it is None, until the peer stops.
 
         An `EventGap` marks missing events. The buffer is bounded, so a slow reader gets a gap instead of exhausting the
@@ -274,13 +276,13 @@ class PeerServices(Protocol):
         """Return this peer's metrics in the Prometheus text format 0.0.4."""
         ...
 
-    async def decide(self, command: Command) -> Outcome:
+    async def execute(self, command: Command) -> ProposalResult:
         """Replicate a command on behalf of the current caller. This serves all writes without a method of their own."""
         ...
 
     # Tasks
 
-    async def with_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+    async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         """Return the experiment with the Kubernetes pods that its rules select now, or unchanged if it targets nodes.
 
         Raises:
@@ -288,7 +290,7 @@ class PeerServices(Protocol):
         """
         ...
 
-    async def check(self, task: str, orchestration: ResolvedOrchestration) -> Deeds:
+    async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
         """Ask every target whether it can run its steps, and return their dry-run details.
 
         The call changes nothing, and does not wait for nodes that are known to be down. An existing task is not checked
@@ -299,7 +301,7 @@ class PeerServices(Protocol):
         """
         ...
 
-    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> Outcome:
+    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
         """Accept an experiment as the task with this ID.
 
         The ID is an idempotency key: submitting the same experiment again returns the existing task.
@@ -365,7 +367,7 @@ class PeerServices(Protocol):
     # This node's proxies
 
     @property
-    def traffic(self) -> Traffic:
+    def traffic(self) -> TrafficTotals:
         """The traffic that this node's proxies have relayed."""
         ...
 
@@ -409,7 +411,7 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
         return result
     message = str(result.get("error") or "the cluster refused the command")
     details = {key: value for key, value in result.items() if key not in ("ok", "code", "error", *HINT_KEYS)}
-    raise error_of_code(str(result.get("code", "refused")), message, hint=decode_hint(result), details=details)
+    raise error_from_code(str(result.get("code", "refused")), message, hint=decode_hint(result), details=details)
 
 
 def no_quorum_message(status: ReplicaStatus) -> str:

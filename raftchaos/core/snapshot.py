@@ -14,9 +14,9 @@ from msgspec import Meta, Struct
 from raftchaos import limits
 from raftchaos.core import history
 from raftchaos.core.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
-from raftchaos.core.invariants import belongs
+from raftchaos.core.invariants import check_integrity
 from raftchaos.core.notices import Notice
-from raftchaos.core.request_window import Pair, RequestWindow
+from raftchaos.core.request_window import CachedResult, ResultCache
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.nodes import Node
@@ -33,29 +33,29 @@ VERSION: Final = 2
 """The format version of snapshots; see `raftchaos.records.formats` for when to raise it."""
 
 _Counts = dict[str, Count]
-_Pairs = Annotated[tuple[Pair, ...], Meta(max_length=limits.REQUESTS_REMEMBERED)]
+_CachedResults = Annotated[tuple[CachedResult, ...], Meta(max_length=limits.MAX_DEDUP_REQUESTS)]
 
 
 class Snapshot(NamedTuple):
     """A state, together with its log index and the cached results of recent requests."""
 
-    applied: int
+    applied_index: int
     state: ClusterState
-    requests: RequestWindow
-    audited: int = 0
+    requests: ResultCache
+    last_audited_index: int = 0
     """The log index of the newest audit record."""
     wall_ms: int = 0
     """The timestamp of the newest entry."""
 
 
-class _Head(Struct, frozen=True, array_like=True):
+class _Header(Struct, frozen=True, array_like=True):
     """The first fields of a snapshot, which are the same in all releases."""
 
     magic: str
     version: int
 
 
-class _Access(Record, frozen=True):
+class _StoredAccess(Record, frozen=True):
     tokens: tuple[ApiToken, ...]
     joins: tuple[JoinToken, ...]
     authorities: tuple[TrustedAuthority, ...]
@@ -64,7 +64,7 @@ class _Access(Record, frozen=True):
     revoked: _Counts
 
 
-class _Written(Record, frozen=True, array_like=True):
+class _StoredSnapshot(Record, frozen=True, array_like=True):
     """The stored layout of a snapshot. Dicts are stored as their values, which contain their own keys."""
 
     magic: str
@@ -82,9 +82,9 @@ class _Written(Record, frozen=True, array_like=True):
     halts: tuple[HaltRecord, ...]
     lifted: tuple[str, ...]
     completed: _Counts
-    older: _Pairs
-    younger: _Pairs
-    access: _Access
+    older: _CachedResults
+    younger: _CachedResults
+    access: _StoredAccess
     notices: tuple[Notice, ...]
     notices_dropped: Count
     audited: Count
@@ -99,38 +99,38 @@ def pack(snapshot: Snapshot) -> bytes:
     access = snapshot.state.access
     older, younger = snapshot.requests.generations()
     return pack_record(
-        _Written(
+        _StoredSnapshot(
             magic=MAGIC,
             version=VERSION,
-            applied=snapshot.applied,
+            applied=snapshot.applied_index,
             term=state.term,
             leader=state.leader,
             leader_ms=state.leader_ms,
-            nodes=_sorted(state.nodes),
-            tasks=_sorted(state.tasks),
-            runs=_sorted(state.runs),
-            unreverted=_sorted(state.unreverted),
+            nodes=_values_by_key(state.nodes),
+            tasks=_values_by_key(state.tasks),
+            runs=_values_by_key(state.runs),
+            unreverted=_values_by_key(state.unreverted),
             finished=tuple(state.finished.values()),
             forgotten=b"".join(state.forgotten),
-            halts=_sorted(state.halts),
+            halts=_values_by_key(state.halts),
             lifted=tuple(state.lifted),
             completed=state.completed,
             older=tuple(older),
             younger=tuple(younger),
-            access=_Access(
-                _sorted(access.tokens),
-                _sorted(access.joins),
+            access=_StoredAccess(
+                _values_by_key(access.tokens),
+                _values_by_key(access.joins),
                 tuple(access.authorities.values()),
                 access.signer,
-                _sorted(access.identities),
+                _values_by_key(access.identities),
                 access.revoked,
             ),
             notices=tuple(state.notices.values()),
             notices_dropped=state.notices_dropped,
-            audited=snapshot.audited,
+            audited=snapshot.last_audited_index,
             wall_ms=snapshot.wall_ms,
-            schedules=_sorted(state.schedules),
-            freezes=_sorted(state.freezes),
+            schedules=_values_by_key(state.schedules),
+            freezes=_values_by_key(state.freezes),
         )
     )
 
@@ -143,7 +143,7 @@ def unpack(data: bytes) -> Snapshot:
         UnsupportedFormat: If the snapshot has another format version.
     """
     try:
-        header = unpack_record(data, _Head)
+        header = unpack_record(data, _Header)
     except ValueError as error:
         raise ValueError(f"not a snapshot of raftchaos: {error}") from None
     if header.magic != MAGIC:
@@ -154,60 +154,60 @@ def unpack(data: bytes) -> Snapshot:
             hint=UPGRADE_HINT if header.version > VERSION else EARLIER_BUILD_HINT,
         )
     try:
-        snapshot = _believe(unpack_record(data, _Written))
+        snapshot = _from_stored(unpack_record(data, _StoredSnapshot))
     except ValueError as error:
         raise ValueError(f"the snapshot is damaged: {error}") from None
-    violations = belongs(snapshot.state)
+    violations = check_integrity(snapshot.state)
     if violations:
         raise ValueError(f"the snapshot contradicts itself: {violations[0]}")
     return snapshot
 
 
-def _believe(stored: _Written) -> Snapshot:
+def _from_stored(stored: _StoredSnapshot) -> Snapshot:
     hash_bytes = history.HASH_BYTES
     if len(stored.forgotten) % hash_bytes:
         raise ValueError("the hashes of forgotten tasks are cut off")
     hashes = (stored.forgotten[offset : offset + hash_bytes] for offset in range(0, len(stored.forgotten), hash_bytes))
-    finished = {history.load(data).id: data for data in stored.finished}
+    finished = {history.decode_summary(data).id: data for data in stored.finished}
     if len(finished) != len(stored.finished):
         raise ValueError("found a finished task twice")
     for _, result in stored.older + stored.younger:
         unpack_record(result, dict)
     state = ClusterState(
-        nodes=_by("name", stored.nodes),
-        tasks=_by("id", stored.tasks),
-        runs=_by("id", stored.runs),
-        unreverted=_by("id", stored.unreverted),
+        nodes=_index_by("name", stored.nodes),
+        tasks=_index_by("id", stored.tasks),
+        runs=_index_by("id", stored.runs),
+        unreverted=_index_by("id", stored.unreverted),
         finished=finished,
         forgotten=dict.fromkeys(hashes),
-        halts=_by("id", stored.halts),
+        halts=_index_by("id", stored.halts),
         lifted=dict.fromkeys(stored.lifted),
         term=stored.term,
         leader=stored.leader,
         leader_ms=stored.leader_ms,
         completed=stored.completed,
         access=Access(
-            tokens=_by("id", stored.access.tokens),
-            joins=_by("id", stored.access.joins),
-            authorities=_by("fingerprint", stored.access.authorities),
+            tokens=_index_by("id", stored.access.tokens),
+            joins=_index_by("id", stored.access.joins),
+            authorities=_index_by("fingerprint", stored.access.authorities),
             signer=stored.access.signer,
-            identities=_by("name", stored.access.identities),
+            identities=_index_by("name", stored.access.identities),
             revoked=stored.access.revoked,
         ),
-        notices=_by("id", stored.notices),
+        notices=_index_by("id", stored.notices),
         notices_dropped=stored.notices_dropped,
-        schedules=_by("name", stored.schedules),
-        freezes=_by("id", stored.freezes),
+        schedules=_index_by("name", stored.schedules),
+        freezes=_index_by("id", stored.freezes),
     )
-    requests = RequestWindow(stored.older, stored.younger)
+    requests = ResultCache(stored.older, stored.younger)
     return Snapshot(stored.applied, state, requests, stored.audited, stored.wall_ms)
 
 
-def _sorted(table: Mapping[Any, Any]) -> tuple[Any, ...]:
+def _values_by_key(table: Mapping[Any, Any]) -> tuple[Any, ...]:
     return tuple(table[key] for key in sorted(table))
 
 
-def _by(field_name: str, records: Iterable[Any]) -> dict[Any, Any]:
+def _index_by(field_name: str, records: Iterable[Any]) -> dict[Any, Any]:
     """Index records by one of their fields, and raise `ValueError` for a duplicate."""
     index: dict[Any, Any] = {}
     for record in records:

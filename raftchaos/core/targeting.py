@@ -13,7 +13,7 @@ from raftchaos.model.statuses import CoordinationMode
 
 
 @dataclass(frozen=True, slots=True)
-class Targets:
+class NodeSelection:
     """The nodes that a target rule selects. All fields are sorted by name."""
 
     names: tuple[str, ...]
@@ -24,29 +24,29 @@ class Targets:
     """The named nodes that accept no new runs, each with the reason."""
 
 
-def available(nodes: Mapping[str, Node]) -> list[str]:
+def schedulable_nodes(nodes: Mapping[str, Node]) -> list[str]:
     """Return the sorted names of the nodes that accept new runs."""
     return sorted(name for name, node in nodes.items() if node.schedulable)
 
 
-def choose(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration) -> Targets:
+def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration) -> NodeSelection:
     """Select the nodes that an experiment may affect.
 
     In peerToPeer, `count` and `percent` do not narrow the selection. They set how many of the nodes run each step.
     """
     rule = orchestration.targets
-    if orchestration.in_pods:
-        return _named(nodes, tuple(node for step in orchestration.steps for node in step.nodes))
+    if orchestration.targets_pods:
+        return _select_by_name(nodes, tuple(node for step in orchestration.steps for node in step.nodes))
     if rule.names:
-        return _named(nodes, rule.names)
-    names = [name for name in available(nodes) if matches(nodes[name], rule)]
-    count = wanted_of(rule, len(names))
+        return _select_by_name(nodes, rule.names)
+    names = [name for name in schedulable_nodes(nodes) if matches(nodes[name], rule)]
+    count = selection_size(rule, len(names))
     if count is not None and orchestration.mode is not CoordinationMode.PEER_TO_PEER:
-        names = by_hash(orchestration.seed, names)[:count]
-    return Targets(tuple(sorted(names)))
+        names = sort_by_hash(orchestration.seed, names)[:count]
+    return NodeSelection(tuple(sorted(names)))
 
 
-def wanted_of(rule: TargetRule | PodRule, matching: int) -> int | None:
+def selection_size(rule: TargetRule | PodRule, matching: int) -> int | None:
     """Return how many of the matching nodes or pods a rule selects, or None if it sets no number.
 
     A percentage is rounded up, to at least one.
@@ -58,7 +58,7 @@ def wanted_of(rule: TargetRule | PodRule, matching: int) -> int | None:
     return None
 
 
-def by_hash(seed: int, names: list[str]) -> list[str]:
+def sort_by_hash(seed: int, names: list[str]) -> list[str]:
     """Sort names by a seeded hash of each name, as in rendezvous hashing.
 
     The order of two names does not depend on the others. A selection of 10% is therefore a subset of one of 50%, and a
@@ -67,7 +67,9 @@ def by_hash(seed: int, names: list[str]) -> list[str]:
     return sorted(names, key=lambda name: (hashlib.sha256(f"{seed}/{name}".encode()).digest(), name))
 
 
-def joining(nodes: Mapping[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> dict[str, int]:
+def assign_rollout_stages(
+    nodes: Mapping[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
+) -> dict[str, int]:
     """Return the rollout stage, from 1, in which each node first takes part, or {} without a rollout.
 
     Nodes that are in no stage are left out, and stages that add no node are not counted.
@@ -76,11 +78,11 @@ def joining(nodes: Mapping[str, Node], names: tuple[str, ...], orchestration: Re
         return {}
     group_by_node = {name: nodes[name].labels.get(rollout.group_by, "") for name in names}
     order: list[str] = []
-    for group in by_hash(orchestration.seed, sorted(set(group_by_node.values()))):
-        order += by_hash(orchestration.seed, [name for name in names if group_by_node[name] == group])
+    for group in sort_by_hash(orchestration.seed, sorted(set(group_by_node.values()))):
+        order += sort_by_hash(orchestration.seed, [name for name in names if group_by_node[name] == group])
     stage_by_node: dict[str, int] = {}
     for rule in rollout.stages:
-        added_nodes = order[len(stage_by_node) : wanted_of(rule, len(order))]
+        added_nodes = order[len(stage_by_node) : selection_size(rule, len(order))]
         stage_by_node |= dict.fromkeys(added_nodes, max(stage_by_node.values(), default=0) + 1)
     return dict(sorted(stage_by_node.items()))
 
@@ -90,7 +92,7 @@ def max_nodes(rule: SafetyLimits, active: int) -> int:
 
     A percentage refers to the active nodes and is rounded down, to at least one.
     """
-    limit = limits.NODES
+    limit = limits.MAX_NODES
     if rule.max_nodes is not None:
         limit = min(limit, rule.max_nodes)
     if rule.max_percent is not None:
@@ -98,18 +100,18 @@ def max_nodes(rule: SafetyLimits, active: int) -> int:
     return limit
 
 
-def why_unavailable(node: Node) -> str:
+def unavailable_reason(node: Node) -> str:
     """Return why a node accepts no new runs, or an empty string if it does."""
     if node.status is not NodeStatus.ACTIVE:
         return f"{node.status} ({node.reasons[0]})" if node.reasons else str(node.status)
     return "drained" if node.drained else ""
 
 
-def _named(nodes: Mapping[str, Node], names: tuple[str, ...]) -> Targets:
+def _select_by_name(nodes: Mapping[str, Node], names: tuple[str, ...]) -> NodeSelection:
     requested = sorted(set(names))
     registered = [name for name in requested if name in nodes]
-    reasons = [(name, why_unavailable(nodes[name])) for name in registered]
-    return Targets(
+    reasons = [(name, unavailable_reason(nodes[name])) for name in registered]
+    return NodeSelection(
         names=tuple(name for name, reason in reasons if not reason),
         unknown=tuple(name for name in requested if name not in nodes),
         unavailable=tuple((name, reason) for name, reason in reasons if reason),

@@ -15,16 +15,23 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.judging.readings import (
+    ProbeSample,
     ProbeSource,
-    Reading,
-    Sent,
+    TaskSample,
 )
 from raftchaos.core.judging.requests import TrafficProbe
-from raftchaos.core.measures.cells import ALL, totals
+from raftchaos.core.measures.cells import ALL_ENDPOINTS, decode_totals
 from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.task_operations import SeenOperation
-from raftchaos.model.api.report import ProbeState, ReportedProbe, ReportedTraffic, Told, TrafficPeriod, TrafficPhase
-from raftchaos.model.for_people import experiment_for_people, findings_for_people
+from raftchaos.core.task_operations import RecordedOperation
+from raftchaos.model.api.report import (
+    ProbeState,
+    ReportedFailure,
+    ReportedProbe,
+    ReportedTraffic,
+    TrafficPeriod,
+    TrafficPhase,
+)
+from raftchaos.model.for_people import redact_experiment, redact_findings
 from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.probes import traffic
@@ -33,17 +40,17 @@ from raftchaos.model.runs import Run
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import Count, Record
 
-BEFORE: Final = 60
+BASELINE_SECONDS: Final = 60
 """How much of the time before the first fault is recorded."""
-LONGEST: Final = 6 * 3600
+MAX_RECORDED_SECONDS: Final = 6 * 3600
 """How much traffic is recorded. A longer task keeps the most recent part."""
-SO_FAR: Final = 900
+MAX_LIVE_SECONDS: Final = 900
 """How much of a running task is summarized. It is shorter because live views refresh every few seconds."""
-_LATE: Final = 2_000
+_TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
 """The average time from the start of a second of traffic until its sample."""
-_NOW: Final = 5
+_RECENT_SPANS: Final = 5
 """The number of spans, usually of one second, that a live report calls "now"."""
-_SPANS: Final = 600
+_MAX_SPANS: Final = 600
 """As many spans as a chart can show."""
 _MAX_FAILURES: Final = 20
 """How many failures of each probe a node keeps."""
@@ -52,7 +59,7 @@ _Counts = tuple[tuple[Count, Count], ...]
 """The number of requests and the number of bad ones, for each objective."""
 
 
-class Second(NamedTuple):
+class TrafficSecond(NamedTuple):
     """A second of the traffic that a node's proxies relayed, or that a load sent."""
 
     at_ms: int
@@ -65,17 +72,17 @@ class Second(NamedTuple):
     """Whether requests were waiting and none was answered."""
 
     @classmethod
-    def of(cls, at_ms: int, bucket: bytes, endpoint: str = ALL) -> Self:
+    def from_bucket(cls, at_ms: int, bucket: bytes, endpoint: str = ALL_ENDPOINTS) -> Self:
         """Total an encoded traffic bucket.
 
         Raises:
             UsageError: If the bucket is invalid.
         """
-        sums = totals(bucket, endpoint)
-        return cls(at_ms, sums.requests, sums.errors, msgspec.msgpack.encode(sums.latencies.packed()), sums.hung)
+        sums = decode_totals(bucket, endpoint)
+        return cls(at_ms, sums.requests, sums.errors, msgspec.msgpack.encode(sums.latencies.pack()), sums.is_hung)
 
 
-class Spans(Record, frozen=True, array_like=True):
+class SpanGrid(Record, frozen=True, array_like=True):
     """A sequence of consecutive spans of equal length."""
 
     start_ms: Count
@@ -83,25 +90,27 @@ class Spans(Record, frozen=True, array_like=True):
     count: Count
 
     @classmethod
-    def of(cls, task: Task, ended_ms: int, max_seconds: int = LONGEST) -> Self:
+    def for_task(cls, task: Task, ended_ms: int, max_seconds: int = MAX_RECORDED_SECONDS) -> Self:
         """Return the spans of a task, covering at most its last `max_seconds`.
 
         A load starts with the task, so a task with a load has no earlier traffic to cover.
         """
         accepted_ms = task.approved_ms or task.submitted_ms
-        first_ms = accepted_ms if task.orchestration.load else (task.started_ms or accepted_ms) - 1000 * BEFORE
+        first_ms = (
+            accepted_ms if task.orchestration.load else (task.started_ms or accepted_ms) - 1000 * BASELINE_SECONDS
+        )
         start_second = max(first_ms // 1000, ended_ms // 1000 - max_seconds)
         seconds = max(ended_ms // 1000 + 1 - start_second, 1)
-        step_seconds = -(-seconds // _SPANS)
+        step_seconds = -(-seconds // _MAX_SPANS)
         return cls(start_second * 1000, step_seconds * 1000, -(-seconds // step_seconds))
 
-    def place(self, at_ms: int) -> int | None:
+    def index_of(self, at_ms: int) -> int | None:
         """Return the index of the span that contains this time, or None if there is none."""
         index = (at_ms - self.start_ms) // self.step_ms
         return index if 0 <= index < self.count else None
 
 
-class SeenTraffic(Record, frozen=True, array_like=True):
+class RecordedTraffic(Record, frozen=True, array_like=True):
     """The traffic in one span."""
 
     place: Count
@@ -114,7 +123,7 @@ class SeenTraffic(Record, frozen=True, array_like=True):
     """Whether, during some second of the span, requests were waiting and none was answered."""
 
 
-class SeenSpan(Record, frozen=True, array_like=True):
+class RecordedSamples(Record, frozen=True, array_like=True):
     """The totals of a probe's samples in one span."""
 
     place: Count
@@ -124,17 +133,17 @@ class SeenSpan(Record, frozen=True, array_like=True):
     """The number of samples with an unknown result."""
 
 
-class SeenProbe(Record, frozen=True, array_like=True):
+class RecordedProbe(Record, frozen=True, array_like=True):
     """The results of one probe on one node."""
 
-    spans: tuple[SeenSpan, ...]
+    spans: tuple[RecordedSamples, ...]
     failures: tuple[tuple[Count, ProbeFailure], ...]
     """The first failures with their times, without immediate repetitions."""
     detected_ms: Count | None
     """See `ReportedProbe`."""
 
 
-class AskedFor(Record, frozen=True):
+class TaskWithRuns(Record, frozen=True):
     """The last replicated state of a task and its runs, which is the same on all nodes."""
 
     task: Task
@@ -146,65 +155,67 @@ class TaskRecord(Record, frozen=True):
 
     node: str
     version: str
-    traffic: tuple[SeenTraffic, ...]
-    probes: tuple[SeenProbe, ...]
+    traffic: tuple[RecordedTraffic, ...]
+    probes: tuple[RecordedProbe, ...]
     """The results of the probes, in the order of the steady state."""
-    asked: AskedFor | None
+    asked: TaskWithRuns | None
     """The task itself, or None if the record is sent to a peer that already has it."""
-    operations: tuple[SeenOperation, ...] = ()
+    operations: tuple[RecordedOperation, ...] = ()
 
 
-def record(
+def build_record(
     node: str,
     version: str,
-    task_with_runs: AskedFor,
+    task_with_runs: TaskWithRuns,
     ended_ms: int,
-    samples: Iterable[Sent],
-    seconds: Iterable[Second],
-    max_seconds: int = LONGEST,
+    samples: Iterable[TaskSample],
+    seconds: Iterable[TrafficSecond],
+    max_seconds: int = MAX_RECORDED_SECONDS,
 ) -> TaskRecord:
     """Summarize a node's observations of a task. Secrets are redacted, because every viewer may read the record."""
     task = task_with_runs.task
-    searched = replace(task.searched, findings=findings_for_people(task.searched.findings))
-    task = replace(task, orchestration=experiment_for_people(task.orchestration), searched=searched)
+    searched = replace(task.searched, findings=redact_findings(task.searched.findings))
+    task = replace(task, orchestration=redact_experiment(task.orchestration), searched=searched)
     redacted = replace(task_with_runs, task=task)
-    spans = Spans.of(task, ended_ms, max_seconds)
+    spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]
     first_fault_ms = min((run.active_ms for run in redacted.runs if run.active_ms), default=ended_ms)
     recorded_probes = []
     for index, probe in enumerate(task.orchestration.steady_state):
-        probe_samples = [sample.reading for sample in task_samples if sample.source == ProbeSource(index)]
-        recorded_probes.append(_seen(spans, probe, probe_samples, first_fault_ms))
-    return TaskRecord(node, version, _traffic(spans, seconds), tuple(recorded_probes), redacted)
+        probe_samples = [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
+        recorded_probes.append(_record_probe(spans, probe, probe_samples, first_fault_ms))
+    return TaskRecord(node, version, _record_traffic(spans, seconds), tuple(recorded_probes), redacted)
 
 
-def _traffic(spans: Spans, seconds: Iterable[Second]) -> tuple[SeenTraffic, ...]:
+def _record_traffic(spans: SpanGrid, seconds: Iterable[TrafficSecond]) -> tuple[RecordedTraffic, ...]:
     sums: dict[int, tuple[int, int, LogHistogram, bool]] = {}
     for second in seconds:
-        index = spans.place(second.at_ms)
+        index = spans.index_of(second.at_ms)
         if index is not None:
             requests, failed, latencies, hung = sums.get(index, (0, 0, LogHistogram(), False))
             latencies.merge_packed(msgspec.msgpack.decode(second.latencies))
             sums[index] = requests + second.requests, failed + second.failed, latencies, hung or second.hung
     return tuple(
-        SeenTraffic(index, requests, failed, tuple(latencies.packed()), hung)
+        RecordedTraffic(index, requests, failed, tuple(latencies.pack()), hung)
         for index, (requests, failed, latencies, hung) in sums.items()
     )
 
 
-def _seen(spans: Spans, probe: ResolvedProbe, samples: Sequence[Reading], first_fault_ms: int) -> SeenProbe:
+def _record_probe(
+    spans: SpanGrid, probe: ResolvedProbe, samples: Sequence[ProbeSample], first_fault_ms: int
+) -> RecordedProbe:
     totals_by_span: dict[int, tuple[_Counts, int]] = {}
     failures: list[tuple[int, ProbeFailure]] = []
     is_traffic_probe = probe.type == traffic.PROBE.type
-    delay_ms = _LATE if is_traffic_probe else 0
+    delay_ms = _TRAFFIC_SAMPLE_DELAY_MS if is_traffic_probe else 0
     for sample in samples:
-        index = spans.place(sample.at_ms - delay_ms)
+        index = spans.index_of(sample.at_ms - delay_ms)
         if index is None:
             continue
         counts, unknown = totals_by_span.get(index, ((), 0))
         if not is_traffic_probe and sample.counts == ((0, 0),):
             unknown += 1
-        totals_by_span[index] = _sum(counts, sample.counts), unknown
+        totals_by_span[index] = _add_counts(counts, sample.counts), unknown
         if sample.failure is None or len(failures) >= _MAX_FAILURES:
             continue
         # Failures that differ only in facts that the sentence rounds away would be identical lines in a report.
@@ -216,11 +227,11 @@ def _seen(spans: Spans, probe: ResolvedProbe, samples: Sequence[Reading], first_
         if sample.at_ms >= first_fault_ms and any(bad for _, bad in sample.counts)
     )
     detected_ms = None if is_traffic_probe else next(failure_offsets_ms, None)
-    recorded_spans = tuple(SeenSpan(index, *sums) for index, sums in totals_by_span.items())
-    return SeenProbe(recorded_spans, tuple(failures), detected_ms)
+    recorded_spans = tuple(RecordedSamples(index, *sums) for index, sums in totals_by_span.items())
+    return RecordedProbe(recorded_spans, tuple(failures), detected_ms)
 
 
-def _sum(first: _Counts, second: _Counts) -> _Counts:
+def _add_counts(first: _Counts, second: _Counts) -> _Counts:
     """Add two sets of counts, objective by objective."""
     if not first or not second:
         return first or second
@@ -233,8 +244,8 @@ def _sum(first: _Counts, second: _Counts) -> _Counts:
 # Merging the records of all nodes
 
 
-def clients(
-    spans: Spans, records: Iterable[TaskRecord], faults_start_ms: int, faults_end_ms: int, *, live: bool = False
+def merge_traffic(
+    spans: SpanGrid, records: Iterable[TaskRecord], faults_start_ms: int, faults_end_ms: int, *, live: bool = False
 ) -> ReportedTraffic:
     """Merge the traffic that all nodes recorded.
 
@@ -256,7 +267,7 @@ def clients(
             latencies[span.place].merge_packed(span.latencies)
             had_waiting_requests[span.place] |= span.hung
     stalled = [waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)]
-    hung = _long(stalled, spans.step_ms)
+    hung = _ignore_short_hangs(stalled, spans.step_ms)
 
     end_ms = spans.start_ms + spans.count * spans.step_ms
     faults_begin = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.step_ms
@@ -267,7 +278,7 @@ def clients(
         periods["faults"] = (faults_begin, recovery_begin)
         periods["after"] = (recovery_begin, spans.count)
     if live:
-        periods["now"] = (max(0, spans.count - _NOW), spans.count)
+        periods["now"] = (max(0, spans.count - _RECENT_SPANS), spans.count)
     return ReportedTraffic(
         requests=tuple(requests),
         failed=tuple(failed),
@@ -275,24 +286,26 @@ def clients(
         p95=tuple(_quantile(histogram, 0.95) for histogram in latencies),
         p99=tuple(_quantile(histogram, 0.99) for histogram in latencies),
         phases={
-            name: _phase(spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(hung[begin:end]))
+            name: _summarize_period(
+                spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(hung[begin:end])
+            )
             for name, (begin, end) in periods.items()
         },
         hung=tuple(index for index, is_hung in enumerate(hung) if is_hung),
     )
 
 
-def _long(hung: Iterable[bool], step_ms: int) -> list[bool]:
+def _ignore_short_hangs(hung: Iterable[bool], step_ms: int) -> list[bool]:
     """Clear the flags of hangs that are too short to matter. With little traffic, any request may wait alone."""
     flags: list[bool] = []
     for is_hung, consecutive in groupby(hung):
         count = len(list(consecutive))
-        flags += [is_hung and count * step_ms >= 1000 * limits.REQUEST_LATE] * count
+        flags += [is_hung and count * step_ms >= 1000 * limits.LATE_REQUEST_SECONDS] * count
     return flags
 
 
-def _phase(
-    spans: Spans,
+def _summarize_period(
+    spans: SpanGrid,
     requests: Sequence[int | None],
     failed: Sequence[int | None],
     latencies: Sequence[LogHistogram],
@@ -316,10 +329,12 @@ def _quantile(latencies: LogHistogram, q: float) -> float | None:
     return round(latencies.quantile(q), 3) if latencies.counts else None
 
 
-def probes(spans: Spans, task_with_runs: AskedFor, records: Sequence[TaskRecord]) -> tuple[ReportedProbe, ...]:
+def merge_probes(
+    spans: SpanGrid, task_with_runs: TaskWithRuns, records: Sequence[TaskRecord]
+) -> tuple[ReportedProbe, ...]:
     """Merge the results that all nodes recorded for each probe."""
     return tuple(
-        _probe(
+        _merge_probe(
             spans,
             probe,
             {node_record.node: node_record.probes[index] for node_record in records if index < len(node_record.probes)},
@@ -328,7 +343,7 @@ def probes(spans: Spans, task_with_runs: AskedFor, records: Sequence[TaskRecord]
     )
 
 
-def _probe(spans: Spans, probe: ResolvedProbe, by_node: dict[str, SeenProbe]) -> ReportedProbe:
+def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, RecordedProbe]) -> ReportedProbe:
     states: list[ProbeState | None] = []
     total = 0
     bad = 0
@@ -337,12 +352,12 @@ def _probe(spans: Spans, probe: ResolvedProbe, by_node: dict[str, SeenProbe]) ->
     sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
     for span in (span for recorded in by_node.values() for span in recorded.spans if span.place < spans.count):
         counts, span_unknown = sums[span.place]
-        sums[span.place] = _sum(counts, span.counts), span_unknown + span.unknown
+        sums[span.place] = _add_counts(counts, span.counts), span_unknown + span.unknown
     for counts, span_unknown in sums:
         total += max((pair[0] for pair in counts), default=0)
         bad += max((pair[1] for pair in counts), default=0)
         unknown += span_unknown
-        state = _state(probe, counts, span_unknown, spans.step_ms / 1000)
+        state = _span_state(probe, counts, span_unknown, spans.step_ms / 1000)
         if state is not None:
             spans_to_hold = int(probe.interval_seconds * 1000) // spans.step_ms
         elif spans_to_hold:
@@ -350,7 +365,7 @@ def _probe(spans: Spans, probe: ResolvedProbe, by_node: dict[str, SeenProbe]) ->
             state = states[-1]
         states.append(state)
     failures = [
-        Told(at_ms, node, describe_failure(failure), failure)
+        ReportedFailure(at_ms, node, describe_failure(failure), failure)
         for node, recorded in by_node.items()
         for at_ms, failure in recorded.failures
     ]
@@ -361,11 +376,11 @@ def _probe(spans: Spans, probe: ResolvedProbe, by_node: dict[str, SeenProbe]) ->
     return ReportedProbe(probe.name, probe.type, total, bad, unknown, detected_ms, tuple(states), tuple(failures))
 
 
-def _state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) -> ProbeState | None:
+def _span_state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) -> ProbeState | None:
     if probe.type == traffic.PROBE.type:
         if not any(total for total, _ in counts):
             return None
-        return ProbeState.OK if _kept(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
+        return ProbeState.OK if _meets_objectives(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
     if any(bad for _, bad in counts):
         return ProbeState.BAD
     if unknown:
@@ -373,7 +388,7 @@ def _state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) 
     return ProbeState.OK if counts else None
 
 
-def _kept(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
+def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
     """Return whether one span, taken alone, meets every objective.
 
     This only colors a chart. The leader evaluates all spans together.

@@ -10,16 +10,16 @@ from typing import Final
 from raftchaos import files
 from raftchaos.errors import UsageError
 
-SHIPPED: Final = Path(__file__).parent
+BUNDLE_DIRECTORY: Final = Path(__file__).parent
 FOLDERS: Final = ("dashboards", "provisioning", "prometheus")
-KINDS: Final = frozenset({".json", ".yaml", ".yml"})
-_ADDRESS: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
+FILE_SUFFIXES: Final = frozenset({".json", ".yaml", ".yml"})
+_SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
 """A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
-RUNBOOKS: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks"
+DEFAULT_RUNBOOKS_URL: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks"
 """The location of the runbooks in the bundled files. An export can replace it."""
 
 
-def export(folder: Path, runbooks: str = RUNBOOKS) -> list[Path]:
+def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
     """Write all bundled files to `folder` and return their paths. Existing files are replaced atomically.
 
     Args:
@@ -28,14 +28,16 @@ def export(folder: Path, runbooks: str = RUNBOOKS) -> list[Path]:
     Raises:
         UsageError: The URL is invalid, or the folder cannot be written.
     """
-    if not _ADDRESS.fullmatch(runbooks):
+    if not _SAFE_URL.fullmatch(runbooks):
         raise UsageError(f"found the address {runbooks[:100]!r}, expected one that begins with https:// or http://")
     paths = []
     try:
-        for file in shipped():
-            target = folder / file.relative_to(SHIPPED)
+        for file in bundled_files():
+            target = folder / file.relative_to(BUNDLE_DIRECTORY)
             target.parent.mkdir(parents=True, exist_ok=True)
-            files.write_atomically(target, file.read_text().replace(RUNBOOKS, runbooks.rstrip("/")).encode())
+            files.write_atomically(
+                target, file.read_text().replace(DEFAULT_RUNBOOKS_URL, runbooks.rstrip("/")).encode()
+            )
             paths.append(target)
     except OSError as error:
         raise UsageError(
@@ -44,7 +46,7 @@ def export(folder: Path, runbooks: str = RUNBOOKS) -> list[Path]:
     return paths
 
 
-def shipped() -> Iterator[Path]:
+def bundled_files() -> Iterator[Path]:
     """Yield the files that ship with the package, sorted within each folder."""
     for name in FOLDERS:
-        yield from sorted(file for file in (SHIPPED / name).rglob("*") if file.suffix in KINDS)
+        yield from sorted(file for file in (BUNDLE_DIRECTORY / name).rglob("*") if file.suffix in FILE_SUFFIXES)

@@ -15,26 +15,26 @@ from typing import Any
 
 from raftchaos.client import Client
 from raftchaos.demo.failover import Failover, fail_over
-from raftchaos.demo.stage import PROXY, Stage
-from raftchaos.errors import MachineUnusable, RaftchaosError, RevertFailed
-from raftchaos.model.api.parts import Part
+from raftchaos.demo.stage import PROXY_NAME, DemoProcesses
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, RevertFailed
+from raftchaos.model.api.parts import ApiObject
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.explained import verdict_words
+from raftchaos.model.explained import explain_verdict
 from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import FINAL, Verdict
+from raftchaos.model.statuses import FINAL_TASK_STATUSES, Verdict
 from raftchaos.subprocesses import launch
 
 STEP_SECONDS = 5.0
-CALM = 3.0
+PAUSE_BEFORE_STEP_SECONDS = 3.0
 STEPS = (
     ("failing payments", "http_error", {"statusCode": 503}),
     ("slow payments", "latency", {"latencyMs": 200, "jitterMs": 50}),
 )
-KILL_IN_STEP = 1  # The leader is killed during this step.
-TASK_PATIENCE = 80.0
+KILL_STEP_INDEX = 1  # The leader is killed during this step.
+TASK_TIMEOUT_SECONDS = 80.0
 
 
-class Outcome(Part, frozen=True):
+class DemoOutcome(ApiObject, frozen=True):
     """The results of the demonstration."""
 
     problems: list[str]
@@ -56,7 +56,7 @@ class Outcome(Part, frozen=True):
         return int(bool(self.problems))
 
 
-def document(url: str) -> dict[str, Any]:
+def demo_experiment(url: str) -> dict[str, Any]:
     """Return the experiment, in which every node injects one fault after another into its own proxy.
 
     The shop counts as healthy while customers can check out at `url`.
@@ -68,9 +68,9 @@ def document(url: str) -> dict[str, Any]:
             "name": name,
             "scenario": scenario,
             "durationSeconds": STEP_SECONDS,
-            "delayBeforeSeconds": CALM,
+            "delayBeforeSeconds": PAUSE_BEFORE_STEP_SECONDS,
             "continueOnFailure": True,
-            "parameters": {"proxy": PROXY, **parameters},
+            "parameters": {"proxy": PROXY_NAME, **parameters},
         }
         for name, scenario, parameters in STEPS
     ]
@@ -94,14 +94,14 @@ class Demonstration:
 
     def __init__(self, on_message: Callable[[str], None], on_task_update: Callable[[TaskView], None]) -> None:
         """Set the callbacks that receive progress messages and each new state of the task."""
-        self._say = on_message
-        self._show = on_task_update
-        self._view: TaskView | None = None
-        self._changed = asyncio.Event()
+        self._on_message = on_message
+        self._on_task_update = on_task_update
+        self._latest_view: TaskView | None = None
+        self._view_changed = asyncio.Event()
         self.family = ""
         """The marker of all the demo's processes, with which they can be killed when no event loop is available."""
 
-    async def run(self) -> Outcome:
+    async def run(self) -> DemoOutcome:
         """Run the demonstration. Every process that it starts is stopped, even after an error.
 
         Raises:
@@ -109,17 +109,18 @@ class Demonstration:
         """
         started_at = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="raftchaos-demo-", ignore_cleanup_errors=True) as directory:
-            processes = Stage(Path(directory))
+            processes = DemoProcesses(Path(directory))
             self.family = processes.family
             try:
-                first_task, task, failover, leftover_faults = await self._play(processes)
+                first_task, task, failover, leftover_faults = await self._run_experiments(processes)
             except BaseExceptionGroup as group:
-                raise _first_of(group) from group
+                raise _first_raftchaos_error(group) from group
             finally:
-                self._say("stopping every process")
-                leftover_processes = await processes.end()
+                self._on_message("stopping every process")
+                leftover_processes = await processes.stop_all()
         leftover_processes += [
-            f"process {process.pid} still runs" for process in await asyncio.to_thread(launch.marked, processes.family)
+            f"process {process.pid} still runs"
+            for process in await asyncio.to_thread(launch.find_marked, processes.family)
         ]
         verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
         problems = [
@@ -130,23 +131,25 @@ class Demonstration:
         if failover.fault_off_seconds is None:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")
         problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
-        return Outcome(
+        return DemoOutcome(
             problems, first_task, task, failover, leftover_faults, leftover_processes, time.monotonic() - started_at
         )
 
-    async def _play(self, processes: Stage) -> tuple[TaskView, TaskView, Failover, list[str]]:
+    async def _run_experiments(self, processes: DemoProcesses) -> tuple[TaskView, TaskView, Failover, list[str]]:
         """Start the processes and run both experiments. Return the tasks, the failover and any leftover faults."""
-        self._say("starting three peers")
+        self._on_message("starting three peers")
         async with await processes.start_cluster() as client:
-            self._say(f"the cluster is up: {(await client.status()).leader} leads")
+            self._on_message(f"the cluster is up: {(await client.status()).leader} leads")
             await processes.start_shop(client)
-            self._say("the shop is open, with payments behind the peers' proxies")
-            first_task = await self._task(client, processes.shop)
-            self._say("a new release takes orders without payments, and charges later; the same experiment again")
-            await processes.open_shop("--charge-later")
+            self._on_message("the shop is open, with payments behind the peers' proxies")
+            first_task = await self._run_task(client, processes.checkout_url)
+            self._on_message(
+                "a new release takes orders without payments, and charges later; the same experiment again"
+            )
+            await processes.start_front("--charge-later")
             async with asyncio.TaskGroup() as group:
-                failover_task = group.create_task(self._kill_in_the_middle(processes, client))
-                task = await self._task(client, processes.shop)
+                failover_task = group.create_task(self._kill_leader_mid_step(processes, client))
+                task = await self._run_task(client, processes.checkout_url)
             faults = [
                 f"the fault {fault.run or fault.fault} at {name}"
                 for name, peer in processes.peers.items()
@@ -154,47 +157,47 @@ class Demonstration:
             ]
             return first_task, task, failover_task.result(), faults
 
-    async def _task(self, client: Client, url: str) -> TaskView:
+    async def _run_task(self, client: Client, url: str) -> TaskView:
         """Submit the experiment and wait until it ends."""
-        self._view = None
-        accepted = await client.submit(document(url))
+        self._latest_view = None
+        accepted = await client.submit(demo_experiment(url))
         try:
-            task = await client.wait(accepted.id, timeout=TASK_PATIENCE, on_update=self._take)
+            task = await client.wait(accepted.id, timeout=TASK_TIMEOUT_SECONDS, on_update=self._record_update)
         except TimeoutError:
-            raise MachineUnusable(f"the task had not ended within {TASK_PATIENCE:.0f} s") from None
-        self._say(f"verdict {task.verdict}: {verdict_words(task)}")
+            raise HostEnvironmentError(f"the task had not ended within {TASK_TIMEOUT_SECONDS:.0f} s") from None
+        self._on_message(f"verdict {task.verdict}: {explain_verdict(task)}")
         return task
 
-    def _take(self, view: TaskView) -> None:
-        self._view = view
-        self._changed.set()
-        self._show(view)
+    def _record_update(self, view: TaskView) -> None:
+        self._latest_view = view
+        self._view_changed.set()
+        self._on_task_update(view)
 
-    async def _kill_in_the_middle(self, processes: Stage, client: Client) -> Failover:
+    async def _kill_leader_mid_step(self, processes: DemoProcesses, client: Client) -> Failover:
         """Wait until the middle of the designated step, then kill the leader and restart it."""
-        while not all_active(view := self._view, len(processes.peers)):
-            if view is not None and view.status in FINAL:
-                reason = verdict_words(view) if view.verdict else view.reason
-                raise MachineUnusable(
+        while not is_kill_step_active(view := self._latest_view, len(processes.peers)):
+            if view is not None and view.status in FINAL_TASK_STATUSES:
+                reason = explain_verdict(view) if view.verdict else view.reason
+                raise HostEnvironmentError(
                     f"the task {view.status} before the step in which its leader is killed: {reason}",
                     hint="this machine may be too busy for it: try again under less load",
                 )
-            await self._changed.wait()
-            self._changed.clear()
+            await self._view_changed.wait()
+            self._view_changed.clear()
         await asyncio.sleep(STEP_SECONDS / 2)
-        self._say("killing the leader with SIGKILL, halfway through a step")
+        self._on_message("killing the leader with SIGKILL, halfway through a step")
         failover = await fail_over(processes, client)
-        self._say(f"{failover.leader} leads, and {failover.killed} is back from its data directory")
+        self._on_message(f"{failover.leader} leads, and {failover.killed} is back from its data directory")
         return failover
 
 
-def all_active(view: TaskView | None, count: int) -> bool:
+def is_kill_step_active(view: TaskView | None, count: int) -> bool:
     """Return whether at least `count` runs are active in the step during which the leader is killed."""
-    runs = view.steps[KILL_IN_STEP].runs if view is not None and len(view.steps) > KILL_IN_STEP else ()
+    runs = view.steps[KILL_STEP_INDEX].runs if view is not None and len(view.steps) > KILL_STEP_INDEX else ()
     return len([run for run in runs if run.status is RunStatus.ACTIVE]) >= count
 
 
-def _first_of(group: BaseExceptionGroup[BaseException]) -> BaseException:
+def _first_raftchaos_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
     """Return the first `RaftchaosError` in a group, since the user can act on it, or else the group itself."""
     error: BaseException | None = group.subgroup(RaftchaosError)
     while isinstance(error, BaseExceptionGroup):

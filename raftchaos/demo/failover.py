@@ -7,17 +7,17 @@ import time
 from pathlib import Path
 
 from raftchaos.client import Client
-from raftchaos.demo.stage import Stage
-from raftchaos.errors import MachineUnusable, ProxyUnavailable
-from raftchaos.model.api.parts import Part
+from raftchaos.demo.stage import DemoProcesses
+from raftchaos.errors import HostEnvironmentError, ProxyUnavailable
+from raftchaos.model.api.parts import ApiObject
 from raftchaos.proxy.control import call_all
 
-_POLL = 0.02
-_PATIENCE = 15.0
-_RESTART_AFTER = 1.0  # The killed peer stays down this long after the failover.
+_POLL_INTERVAL_SECONDS = 0.02
+_TIMEOUT_SECONDS = 15.0
+_RESTART_DELAY_SECONDS = 1.0  # The killed peer stays down this long after the failover.
 
 
-class Failover(Part, frozen=True):
+class Failover(ApiObject, frozen=True):
     """The measurements of one leader failover. Times count from the SIGKILL unless noted otherwise."""
 
     killed: str
@@ -30,7 +30,7 @@ class Failover(Part, frozen=True):
     """The time from restarting the killed peer until it was ready."""
 
 
-async def fail_over(processes: Stage, client: Client) -> Failover:
+async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
     """Kill the leader, wait for a new one, and restart the killed peer.
 
     Raises:
@@ -38,7 +38,7 @@ async def fail_over(processes: Stage, client: Client) -> Failover:
     """
     killed = (await client.status()).leader
     if killed not in processes.peers:
-        raise MachineUnusable("found no leader to kill in the middle of the experiment")
+        raise HostEnvironmentError("found no leader to kill in the middle of the experiment")
     peer = processes.peers[killed]
     async with Client(
         [survivor.listen for name, survivor in processes.peers.items() if name != killed], timeout=1.0
@@ -47,17 +47,17 @@ async def fail_over(processes: Stage, client: Client) -> Failover:
         killed_at = time.monotonic()
         await peer.kill()
         while (leader := (await watcher.status()).leader) in ("", killed):
-            if time.monotonic() - killed_at > _PATIENCE:
-                raise MachineUnusable(f"no peer named a new leader within {_PATIENCE:.0f} s of the kill")
-            await asyncio.sleep(_POLL)
+            if time.monotonic() - killed_at > _TIMEOUT_SECONDS:
+                raise HostEnvironmentError(f"no peer named a new leader within {_TIMEOUT_SECONDS:.0f} s of the kill")
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         leaderless_seconds = time.monotonic() - killed_at
     fault_off_seconds: float | None = None
-    while fault_off_seconds is None and time.monotonic() - killed_at < _PATIENCE:
+    while fault_off_seconds is None and time.monotonic() - killed_at < _TIMEOUT_SECONDS:
         if await asyncio.to_thread(_has_fault, peer.data_dir):
-            await asyncio.sleep(_POLL)
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         else:
             fault_off_seconds = time.monotonic() - killed_at
-    await asyncio.sleep(_RESTART_AFTER)
+    await asyncio.sleep(_RESTART_DELAY_SECONDS)
     restarted_at = time.monotonic()
     await peer.start()
     await peer.wait_ready()

@@ -23,47 +23,49 @@ from aiohttp import ClientError, ClientTimeout, web
 from raftchaos.http_client import http_session
 
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
-_PAUSE: Final = 0.01
-_PATIENCE: Final = 0.5  # This is shorter than the one second that probes wait.
-_DATA = b"data: "
-_DONE = b"[DONE]"
+_WORD_INTERVAL_SECONDS: Final = 0.01
+_MODEL_TIMEOUT_SECONDS: Final = 0.5  # This is shorter than the one second that probes wait.
+_SSE_DATA_PREFIX = b"data: "
+_END_OF_STREAM = b"[DONE]"
 
 
-def _completion(kind: str, **choice: Any) -> str:
+def _completion_json(kind: str, **choice: Any) -> str:
     return json.dumps({"id": "1", "object": kind, "created": 0, "model": "demo", "choices": [{"index": 0, **choice}]})
 
 
-async def _complete(request: web.Request) -> web.StreamResponse:
+async def _handle_completion(request: web.Request) -> web.StreamResponse:
     if not (await request.json()).get("stream"):
         message = {"role": "assistant", "content": "".join(WORDS)}
-        return web.json_response(text=_completion("chat.completion", message=message, finish_reason="stop"))
+        return web.json_response(text=_completion_json("chat.completion", message=message, finish_reason="stop"))
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
     with contextlib.suppress(ConnectionError):  # The client may disconnect in mid-stream.
         await response.prepare(request)
         for word in (*WORDS, ""):
-            chunk = _completion(
+            chunk = _completion_json(
                 "chat.completion.chunk", delta={"content": word}, finish_reason=None if word else "stop"
             )
-            await response.write(_DATA + chunk.encode() + b"\n\n")
-            await asyncio.sleep(_PAUSE)
-        await response.write(_DATA + _DONE + b"\n\n")
+            await response.write(_SSE_DATA_PREFIX + chunk.encode() + b"\n\n")
+            await asyncio.sleep(_WORD_INTERVAL_SECONDS)
+        await response.write(_SSE_DATA_PREFIX + _END_OF_STREAM + b"\n\n")
     return response
 
 
-async def _ask(model_url: str) -> str | None:
+async def _fetch_completion(model_url: str) -> str | None:
     """Return the text that the model streams, or None if the request fails or the stream is incomplete."""
     words: list[str] = []
     request_body = {"model": "demo", "stream": True, "messages": [{"role": "user", "content": "What now?"}]}
     with contextlib.suppress(ClientError, TimeoutError, ValueError, LookupError):
         async with (
-            http_session(timeout=ClientTimeout(total=_PATIENCE)) as session,
+            http_session(timeout=ClientTimeout(total=_MODEL_TIMEOUT_SECONDS)) as session,
             session.post(f"{model_url}/chat/completions", json=request_body, raise_for_status=True) as response,
         ):
             async for line in response.content:
-                if line.startswith(_DATA + _DONE):
+                if line.startswith(_SSE_DATA_PREFIX + _END_OF_STREAM):
                     return "".join(words)
-                if line.startswith(_DATA):
-                    words.append(json.loads(line.removeprefix(_DATA))["choices"][0]["delta"].get("content", ""))
+                if line.startswith(_SSE_DATA_PREFIX):
+                    words.append(
+                        json.loads(line.removeprefix(_SSE_DATA_PREFIX))["choices"][0]["delta"].get("content", "")
+                    )
     return None
 
 
@@ -77,14 +79,14 @@ def main(argv: Sequence[str] | None = None) -> None:
     arguments = parser.parse_args(argv)
 
     async def chat(_: web.Request) -> web.Response:
-        answer = await _ask(arguments.model)
+        answer = await _fetch_completion(arguments.model)
         if answer is None and not arguments.fall_back:
             return web.json_response({"error": "the model gave no whole answer"}, status=502)
         return web.json_response({"answer": answer or "Please ask again in a minute."})
 
     app = web.Application()
     app.add_routes(
-        [web.get("/chat", chat) if arguments.role == "chat" else web.post("/v1/chat/completions", _complete)]
+        [web.get("/chat", chat) if arguments.role == "chat" else web.post("/v1/chat/completions", _handle_completion)]
     )
     web.run_app(app, host="127.0.0.1", port=arguments.port, print=None, access_log=None, loop=asyncio.new_event_loop())
 

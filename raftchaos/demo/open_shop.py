@@ -16,10 +16,10 @@ from aiohttp import web
 
 from raftchaos.client import Client
 from raftchaos.demo.shop import create_database, front_app, payments_app
-from raftchaos.demo.stage import registered
+from raftchaos.demo.stage import wait_until_registered
 from raftchaos.subprocesses.launch import PeerProcess, free_port
 
-ENTRY: Final = "shop"
+ENTRY_PROXY: Final = "shop"
 DEPENDENCIES: Final = ("prices", "catalogue", "stock", "payments")
 _HOST: Final = "127.0.0.1"
 
@@ -56,12 +56,12 @@ async def open_shop(port: int, listen: str, *, fixed: bool = False) -> AsyncIter
             price_later=fixed,
             keep_alive=True,
         )
-        await client.add_proxy(ENTRY, f"{_HOST}:{port}", await _serve(stack, front))
-        await registered(client, [peer.name], ENTRY)
+        await client.add_proxy(ENTRY_PROXY, f"{_HOST}:{port}", await _serve(stack, front))
+        await wait_until_registered(client, [peer.name], ENTRY_PROXY)
         yield peer
 
 
-async def stay(peer: PeerProcess) -> None:
+async def watch_peer(peer: PeerProcess) -> None:
     """Wait until canceled.
 
     Raises:
@@ -69,7 +69,7 @@ async def stay(peer: PeerProcess) -> None:
     """
     while peer.running:  # noqa: ASYNC110 - a child process offers no event to wait for
         await asyncio.sleep(1)
-    raise peer.failed("has ended")
+    raise peer.startup_error("has ended")
 
 
 async def _serve(stack: AsyncExitStack, app: web.Application) -> str:

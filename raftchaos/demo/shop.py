@@ -26,13 +26,13 @@ from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector, web
 from raftchaos.address import HTTPS, INSECURE
 from raftchaos.files import write_atomically
 from raftchaos.http_client import http_session
-from raftchaos.identity.certificates import self_signed
+from raftchaos.identity.certificates import create_server_certificate
 
-ITEMS = 500
-ATTEMPTS = 2  # The first attempt and one retry.
+ITEM_COUNT = 500
+PAYMENT_ATTEMPTS = 2  # The first attempt and one retry.
 STOCK_ATTEMPTS = 3
-PAYMENTS_TIMEOUT = 1.0
-BAGGAGE = "baggage"  # The front propagates this header as OpenTelemetry does. Exploration depends on it.
+PAYMENTS_TIMEOUT_SECONDS = 1.0
+BAGGAGE_HEADER = "baggage"  # The front propagates this header as OpenTelemetry does. Exploration depends on it.
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
@@ -42,7 +42,7 @@ def create_database(path: Path) -> None:
     with sqlite3.connect(path) as database:
         database.execute("CREATE TABLE IF NOT EXISTS prices (item INTEGER PRIMARY KEY, cents INTEGER NOT NULL)")
         database.executemany(
-            "INSERT OR IGNORE INTO prices VALUES (?, ?)", [(item, 100 + 37 * item) for item in range(ITEMS)]
+            "INSERT OR IGNORE INTO prices VALUES (?, ?)", [(item, 100 + 37 * item) for item in range(ITEM_COUNT)]
         )
     database.close()
 
@@ -73,7 +73,10 @@ def payments_app(database_path: Path) -> web.Application:
 
     app.cleanup_ctx.append(lifetime)
     app.add_routes(
-        [*(web.get(path, charge) for path in ("/charge", "/price", "/stock")), web.get("/healthz", _healthy)]
+        [
+            *(web.get(path, charge) for path in ("/charge", "/price", "/stock")),
+            web.get("/healthz", _handle_health_check),
+        ]
     )
     return app
 
@@ -105,19 +108,19 @@ def front_app(
     async def lifetime(app: web.Application):  # type: ignore[no-untyped-def]  # aiohttp wants an async generator
         # By default each request opens a new connection, as in simple shops, so connection faults affect every request.
         connector = TCPConnector(force_close=not keep_alive, limit=0)
-        async with http_session(timeout=ClientTimeout(total=PAYMENTS_TIMEOUT), connector=connector) as session:
+        async with http_session(timeout=ClientTimeout(total=PAYMENTS_TIMEOUT_SECONDS), connector=connector) as session:
             app[SESSION] = session
             yield
 
     async def checkout(request: web.Request) -> web.Response:
         if prices:
-            status, _ = await _ask(request, prices, "price")
+            status, _ = await _call_dependency(request, prices, "price")
             if status != 200 and not price_later:
                 return web.json_response({"error": "found no price"}, status=status)
         if stock:
-            await _ask(request, [stock] * STOCK_ATTEMPTS, "stock")
+            await _call_dependency(request, [stock] * STOCK_ATTEMPTS, "stock")
         # Each attempt takes its address when it starts, so the load stays even under concurrent requests.
-        status, paid = await _ask(request, itertools.islice(payment_addresses, ATTEMPTS), "charge")
+        status, paid = await _call_dependency(request, itertools.islice(payment_addresses, PAYMENT_ATTEMPTS), "charge")
         if status == 200:
             return web.json_response({"paid": paid})
         if charge_later and status != 404:
@@ -125,17 +128,17 @@ def front_app(
         return web.json_response({"error": "payments did not work"}, status=status)
 
     app.cleanup_ctx.append(lifetime)
-    app.add_routes([web.get("/checkout", checkout), web.get("/healthz", _healthy)])
+    app.add_routes([web.get("/checkout", checkout), web.get("/healthz", _handle_health_check)])
     return app
 
 
-async def _ask(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
+async def _call_dependency(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
     """Query each address in turn about the request's item, until one succeeds.
 
     Return 200 and that response's body, or else the status that the customer should get for the last failure, and None.
     """
     item = request.query.get("item", "0")
-    propagated_headers = [(BAGGAGE, value) for value in request.headers.getall(BAGGAGE, ())]
+    propagated_headers = [(BAGGAGE_HEADER, value) for value in request.headers.getall(BAGGAGE_HEADER, ())]
     status = 502
     for address in addresses:
         try:
@@ -151,7 +154,7 @@ async def _ask(request: web.Request, addresses: Iterable[str], path: str) -> tup
     return status, None
 
 
-async def _healthy(request: web.Request) -> web.Response:
+async def _handle_health_check(request: web.Request) -> web.Response:
     return web.Response(text="ok\n")
 
 
@@ -174,7 +177,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         app = payments_app(arguments.database)
         if arguments.https is not None:
             name = socket.gethostname()
-            write_atomically(arguments.https, b"".join(self_signed([name])))
+            write_atomically(arguments.https, b"".join(create_server_certificate([name])))
             context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
             context.load_cert_chain(arguments.https)
             hosts.add(socket.gethostbyname(name))

@@ -17,15 +17,15 @@ from raftchaos.core.measures.meter import Meter
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.faults import needs
 from raftchaos.faults.pod_port_state import PodPort
-from raftchaos.faults.undo_records import Step
-from raftchaos.files import identity_of
-from raftchaos.model.fitting import read
+from raftchaos.faults.undo_records import UndoStep
+from raftchaos.files import directory_id
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.parameters import FaultType, Parameters
 from raftchaos.model.resolved import Pod
 
 P = TypeVar("P", bound=Parameters)
 
-Lost = Mapping[tuple[str, str], str]
+EndedInjections = Mapping[tuple[str, str], str]
 """The reason why each injection ended without being reverted, by its key and target."""
 
 
@@ -38,7 +38,7 @@ class NodeContext:
     """The names of the node's proxies, sorted."""
     disarmed: tuple[str, ...] = ()
     """The safety nets that the experiment disables, by their names in `raftchaos.model.safety`."""
-    sealed: frozenset[str] = frozenset()
+    tls_passthrough_proxies: frozenset[str] = frozenset()
     """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()
     """The targeted pods on this node. If there are none, the fault applies to the node itself."""
@@ -60,7 +60,7 @@ class Host:
 
     A fault that would cut this peer off from one of them is refused, unless the experiment disables that safety net.
     """
-    stand_ins: Callable[[], frozenset[str]] = frozenset
+    mitm_proxies: Callable[[], frozenset[str]] = frozenset
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
     clusters: Callable[[], Mapping[str, tuple[str, ...]]] = dict
     """Returns the proxies in front of the servers of each upstream cluster, by the cluster's first proxy."""
@@ -69,7 +69,7 @@ class Host:
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
     pod_ports: dict[str, PodPort] = field(default_factory=dict)
     """The pod ports that currently have a proxy, by target."""
-    inherited: list[int] = field(default_factory=list)
+    inherited_fds: list[int] = field(default_factory=list)
     """The file descriptors that an injection must pass to its short-lived subprocesses.
 
     They keep the undo journal locked until the subprocess exits, even if the main process is killed. A fault is
@@ -79,23 +79,23 @@ class Host:
     @property
     def owner(self) -> str:
         """An ID of this peer for the names of rules, cgroups and marks, which all peers on a machine share."""
-        return identity_of(self.data_dir)
+        return directory_id(self.data_dir)
 
 
-Check = Callable[[str, Parameters], Awaitable[None]]
+PermissionCheck = Callable[[str, Parameters], Awaitable[None]]
 """Raises `RaftchaosError` unless a fault with the given parameters may currently affect the target."""
 
-CHECK: ContextVar[Check | None] = ContextVar("CHECK", default=None)
+CURRENT_PERMISSION_CHECK: ContextVar[PermissionCheck | None] = ContextVar("CHECK", default=None)
 """The permission check of the injection in progress. Tasks that the injection starts inherit it."""
 
 
-async def check_found(target: str, parameters: Parameters) -> None:
+async def check_discovered_target(target: str, parameters: Parameters) -> None:
     """Check the permission for a target that a fault discovers only during or after its injection.
 
     Raises:
         RaftchaosError: If the fault may not affect the target.
     """
-    if check := CHECK.get():
+    if check := CURRENT_PERMISSION_CHECK.get():
         await check(target, parameters)
 
 
@@ -135,7 +135,7 @@ class Fault(Protocol):
         """Whether the kernel or a child process enforces the end of the lease, and therefore needs `renew`."""
         ...
 
-    def why_not(self) -> str | None:
+    def unsupported_reason(self) -> str | None:
         """Return why this machine cannot inject the fault and how to fix that, or None if it can.
 
         This is called once, when the peer starts. It should test the machine rather than guess, and may block for a few
@@ -163,14 +163,14 @@ class Fault(Protocol):
         """
         ...
 
-    def foretell(self, parameters: Any, target: str) -> str | None:
+    def dry_run(self, parameters: Any, target: str) -> str | None:
         """Describe what the fault would do to a target, in a phrase that starts with a verb and gives amounts.
 
         Returns None if the fault's type and parameters already say everything.
         """
         ...
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the idempotent steps that revert an injection, in the order of injection.
 
         `raftchaos.faults.undo_plan` executes the steps. A one-shot fault has none. If a step has the field
@@ -211,7 +211,7 @@ class Fault(Protocol):
         """
         ...
 
-    async def lost(self) -> Lost:
+    async def ended_early(self) -> EndedInjections:
         """Return the injections that ended before their run did, each with the reason.
 
         This is called every half second while an injection is active, so it must be cheap. The run fails with the given
@@ -223,7 +223,7 @@ class Fault(Protocol):
         """Return the effect counters of an active injection."""
         ...
 
-    async def away(self, key: str) -> bool:
+    async def has_targets_down(self, key: str) -> bool:
         """Return whether a target that this one-shot fault terminated has neither recovered nor been replaced.
 
         The run lasts until this returns False. It is called up to ten times a second.
@@ -274,14 +274,14 @@ class CatalogueFault(Generic[P]):
         """The longest time that `revert` takes."""
         return self._catalogue.revert_seconds
 
-    def why_not(self) -> str | None:
+    def unsupported_reason(self) -> str | None:
         """Describe the entry's requirements that this machine does not meet, or return None."""
-        return needs.why_not(self._catalogue.needs)
+        return needs.unsupported_reason(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
         """Convert the parameters of a log entry into this fault's parameter class. Raises `UsageError`."""
         try:
-            return read(self._parameters, parameters)
+            return parse_model_or_raise(self._parameters, parameters)
         except InvalidDocument as error:
             problem = error.details["problems"][0]
             raise UsageError(
@@ -290,7 +290,7 @@ class CatalogueFault(Generic[P]):
                 hint="this node may run another release than the one that accepted the task",
             ) from None
 
-    def foretell(self, parameters: P, target: str) -> str | None:
+    def dry_run(self, parameters: P, target: str) -> str | None:
         """Return None: by default, the type and parameters say everything."""
         return None
 
@@ -300,7 +300,7 @@ class CatalogueFault(Generic[P]):
     async def renew(self, lease_end: float) -> None:
         """Do nothing: by default, only the main process and the reaper enforce the lease."""
 
-    async def lost(self) -> Lost:
+    async def ended_early(self) -> EndedInjections:
         """Report nothing: by default, a fault cannot detect that it has ended."""
         return {}
 
@@ -308,7 +308,7 @@ class CatalogueFault(Generic[P]):
         """Return no counters: by default, they are known only after the revert."""
         return {}
 
-    async def away(self, key: str) -> bool:
+    async def has_targets_down(self, key: str) -> bool:
         """Return False: by default, a fault does not terminate its targets."""
         return False
 

@@ -22,37 +22,37 @@ from msgspec import ValidationError, convert
 
 from raftchaos import limits
 from raftchaos.clock import Clock
-from raftchaos.core.caller_proxies import WantedFault
+from raftchaos.core.caller_proxies import RequestedFault
 from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused, RaftchaosError, Refused
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.proxy_fault import encode_for_proxy, key_on
-from raftchaos.faults.uses import Use, fault_seed
-from raftchaos.faults.watching import start_of
-from raftchaos.model.api.faults import TOXIPROXY_RUN
-from raftchaos.model.proxy_faults import declared
-from raftchaos.model.runs import ON_PROXY
+from raftchaos.faults.proxy_fault import data_plane_key, encode_for_proxy
+from raftchaos.faults.uses import Injection, fault_seed
+from raftchaos.faults.watching import process_start_time
+from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX
+from raftchaos.model.proxy_faults import proxy_fault_type
+from raftchaos.model.runs import PROXY_TARGET_PREFIX
 
-_MAIN_RENEWAL: Final = 0.5
+_RENEWAL_INTERVAL_SECONDS: Final = 0.5
 """How often the main process renews `MAIN_LEASE`."""
 
 log = logging.getLogger(__name__)
 
-_LABEL = 40
+_MAX_LABEL_LENGTH = 40
 """Labels in keys are truncated, because all keys must fit into one message to the data plane."""
 
 
 @dataclass(slots=True)
-class _Over:
+class _PendingRevert:
     """Injections that must end. Reverting them is retried until it succeeds."""
 
-    uses: tuple[Use, ...]
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    injections: tuple[Injection, ...]
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held during a revert. A concurrent revert would find that the executor has forgotten the key."""
 
 
-class OwnFaults:
+class UnmanagedFaults:
     """The faults that callers have set. `run` renews their lease, and ends them when they are not allowed."""
 
     def __init__(
@@ -69,118 +69,121 @@ class OwnFaults:
         self._proxy = proxy
         self._clock = clock
         self._incarnation = incarnation
-        self._check = check
-        self._holder = f"{os.getpid()} {start_of(os.getpid())}"
-        self._starting: dict[str, tuple[Use, ...]] = {}
-        self._uses: dict[str, tuple[Use, ...]] = {}
-        self._ending: dict[str, _Over] = {}
-        self._count = 0
+        self._check_allowed = check
+        self._holder = f"{os.getpid()} {process_start_time(os.getpid())}"
+        self._starting: dict[str, tuple[Injection, ...]] = {}
+        self._active: dict[str, tuple[Injection, ...]] = {}
+        self._pending_reverts: dict[str, _PendingRevert] = {}
+        self._change_count = 0
         self._lease_end = 0.0
         self._stopping = False
-        self._look = asyncio.Event()
+        self._wakeup = asyncio.Event()
 
     # ---- queries
 
-    def active(self) -> Set[str]:
+    def active_keys(self) -> Set[str]:
         """Return the keys of the active faults."""
-        return self._uses.keys()
+        return self._active.keys()
 
-    def uses_target(self, target: str) -> bool:
+    def affects_target(self, target: str) -> bool:
         """Return whether a fault on the target is starting, active or not yet reverted."""
-        ending = [pending.uses for pending in self._ending.values()]
-        groups = [*self._starting.values(), *self._uses.values(), *ending]
+        ending = [pending.injections for pending in self._pending_reverts.values()]
+        groups = [*self._starting.values(), *self._active.values(), *ending]
         return any(injection.target == target for injections in groups for injection in injections)
 
     # ---- changes
 
-    async def inject(self, label: str, proxy: str, faults: Sequence[WantedFault]) -> str:
+    async def inject(self, label: str, proxy: str, faults: Sequence[RequestedFault]) -> str:
         """Inject either all of the faults into a proxy or none of them, and return their common key."""
-        await self._until_ready()
-        self._count += 1
-        key = f"{TOXIPROXY_RUN}{quote(label[:_LABEL], safe='')}/{self._incarnation}/{self._count}"
-        injections = tuple(self._use(key, index, requested, ON_PROXY + proxy) for index, requested in enumerate(faults))
+        await self._wait_until_ready()
+        self._change_count += 1
+        key = f"{TOXIPROXY_RUN_PREFIX}{quote(label[:_MAX_LABEL_LENGTH], safe='')}/{self._incarnation}/{self._change_count}"
+        injections = tuple(
+            self._create_injection(key, index, requested, PROXY_TARGET_PREFIX + proxy)
+            for index, requested in enumerate(faults)
+        )
         self._starting[key] = injections
         try:
-            await self._executor.record(key, injections, self._holder)
-            await self._begin(injections)
+            await self._executor.record_unmanaged(key, injections, self._holder)
+            await self._send_to_data_plane(injections)
         except BaseException:
-            self._ending[key] = _Over(self._starting.pop(key))
+            self._pending_reverts[key] = _PendingRevert(self._starting.pop(key))
             self.wake()  # `run` retries if the revert below fails.
-            await self._end(key)
+            await self._try_revert(key)
             raise
-        self._uses[key] = self._starting.pop(key)
-        if len(self._uses) == 1:
+        self._active[key] = self._starting.pop(key)
+        if len(self._active) == 1:
             self.wake()  # There is now a lease to renew.
         return key
 
-    async def replace(self, key: str, faults: Sequence[WantedFault]) -> None:
+    async def replace_all(self, key: str, faults: Sequence[RequestedFault]) -> None:
         """Replace the faults of a key with the same number of other faults.
 
         The existing undo record covers the new faults, so this does not wait for the disk. If the data plane refuses
         them, the old faults remain. After any other error the key is reverted, because it is unknown which faults are
         active.
         """
-        await self._until_ready()
-        if key not in self._uses:
+        await self._wait_until_ready()
+        if key not in self._active:
             raise Refused("it was reverted meanwhile")
-        self._count += 1  # This changes the seed, so that each change draws a different sample.
-        current = self._uses[key]
+        self._change_count += 1  # This changes the seed, so that each change draws a different sample.
+        current = self._active[key]
         replacements = [
-            self._use(key, injection.index, fault, injection.target)
+            self._create_injection(key, injection.index, fault, injection.target)
             for injection, fault in zip(current, faults, strict=True)
         ]
         try:
-            await self._begin(replacements)
+            await self._send_to_data_plane(replacements)
         except FaultRefused:
             raise
         except BaseException:
             await self.revert(key)
             raise
         finally:
-            if key not in self._uses:  # The key was reverted meanwhile, so remove what was injected since.
-                await self._off(replacements)
+            if key not in self._active:  # The key was reverted meanwhile, so remove what was injected since.
+                await self._remove_from_data_plane(replacements)
         for injection, replacement in zip(current, replacements, strict=True):
             injection.fault = replacement.fault
             injection.parameters = replacement.parameters
             injection.seed = replacement.seed
 
-    async def again(self, proxy: str) -> None:
+    async def reinject(self, proxy: str) -> None:
         """Inject a proxy's faults again after it was replaced by a new proxy of the same name.
 
         The first fault that fails and all later ones are reverted, so that no inactive fault is reported as active.
         """
         problem: RaftchaosError | None = None
-        for key in self._on(proxy):
-            injections = self._uses.get(key, ())
+        for key in self._keys_on_proxy(proxy):
+            injections = self._active.get(key, ())
             try:
                 if problem is None:
-                    await self._until_ready()
-                    await self._begin(injections)
+                    await self._wait_until_ready()
+                    await self._send_to_data_plane(injections)
             except RaftchaosError as error:
                 problem = error
             if problem is not None:
                 await self.revert(key)
-            if key not in self._uses:  # The key was reverted meanwhile, so remove what was injected since.
-                await self._off(injections)
+            if key not in self._active:  # The key was reverted meanwhile, so remove what was injected since.
+                await self._remove_from_data_plane(injections)
         if problem is not None:
             raise problem
 
     async def clear(self, proxy: str) -> None:
         """Revert all unmanaged faults of a proxy."""
-        for key in self._on(proxy):
+        for key in self._keys_on_proxy(proxy):
             await self.revert(key)
 
     async def revert(self, key: str) -> None:
         """Revert the faults of a key. This is idempotent, and `run` retries it if it fails."""
-        if key in self._uses:
-            self._over([key])
-            await self._end(key)
+        if key in self._active:
+            self._schedule_revert([key])
+            await self._try_revert(key)
 
     async def stop(self) -> None:
         """Refuse new faults and revert all existing ones, because the peer is shutting down."""
         self._stopping = True
-        self._over_all("the peer ends")
-        await asyncio.gather(*(self._end(key) for key in list(self._ending)))
+        self._schedule_revert_all("the peer ends")
+        await asyncio.gather(*(self._try_revert(key) for key in list(self._pending_reverts)))
 
     # ---- leases
 
@@ -189,12 +192,12 @@ class OwnFaults:
 
     def on_lapsed(self, epoch: int) -> None:
         """End all faults, because the node's lease has expired."""
-        self._over_all("this node has lost the majority of its cluster")
+        self._schedule_revert_all("this node has lost the majority of its cluster")
         self.wake()
 
     def wake(self) -> None:
         """Make `run` check immediately whether the faults may stay active."""
-        self._look.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
         """Renew the lease and revert faults that must end, until canceled.
@@ -203,55 +206,57 @@ class OwnFaults:
         """
         async with asyncio.TaskGroup() as group:
             while True:
-                self._look.clear()
-                self._look_once()
-                for key, pending in self._ending.items():
-                    if not pending.turn.locked():
-                        group.create_task(self._end(key))
+                self._wakeup.clear()
+                self._renew_or_expire()
+                for key, pending in self._pending_reverts.items():
+                    if not pending.lock.locked():
+                        group.create_task(self._try_revert(key))
                 try:
-                    async with asyncio.timeout(_MAIN_RENEWAL if self._uses or self._ending else None):
-                        await self._look.wait()
+                    async with asyncio.timeout(
+                        _RENEWAL_INTERVAL_SECONDS if self._active or self._pending_reverts else None
+                    ):
+                        await self._wakeup.wait()
                 except TimeoutError:
                     continue
 
-    def _look_once(self) -> None:
-        if not self._uses:
+    def _renew_or_expire(self) -> None:
+        if not self._active:
             return
         if self._clock.boot() >= self._lease_end:
-            self._over_all(f"the main process stalled for more than {limits.MAIN_LEASE:g} s")
+            self._schedule_revert_all(f"the main process stalled for more than {limits.TOXIPROXY_LEASE:g} s")
             return
         try:
-            self._check()
+            self._check_allowed()
         except Refused as error:
-            self._over_all(str(error))
+            self._schedule_revert_all(str(error))
             return
         self._renew()
-        unfinished = self._executor.unfinished()
-        reverted_externally = [key for key in self._uses if key not in unfinished]
+        unfinished = self._executor.unfinished_runs()
+        reverted_externally = [key for key in self._active if key not in unfinished]
         if reverted_externally:
             log.warning("reverted by hand: %s", ", ".join(reverted_externally))
-            self._over(reverted_externally)
+            self._schedule_revert(reverted_externally)
 
     # ---- helpers
 
-    async def _until_ready(self) -> None:
+    async def _wait_until_ready(self) -> None:
         """Wait for the reaper and the data plane, which may be starting or restarting."""
         try:
-            async with asyncio.timeout(limits.CONTROL_CALL):
-                while not self._ready():
-                    self._may_begin(allow_unready=True)
-                    await asyncio.sleep(limits.CLEAN_POLL)
+            async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+                while not self._is_ready():
+                    self._check_can_inject(allow_unready=True)
+                    await asyncio.sleep(limits.OLD_REAPER_POLL_INTERVAL)
         except TimeoutError:
-            self._may_begin()
+            self._check_can_inject()
 
-    def _ready(self) -> bool:
+    def _is_ready(self) -> bool:
         return self._executor.clean and self._proxy.ready
 
-    def _may_begin(self, *, allow_unready: bool = False) -> None:
+    def _check_can_inject(self, *, allow_unready: bool = False) -> None:
         if self._stopping:
             raise Refused("the peer is about to end")
-        self._check()
-        if not (allow_unready or self._ready()):
+        self._check_allowed()
+        if not (allow_unready or self._is_ready()):
             raise Refused("the reaper or the proxy process of this node is not ready", hint="try again in a second")
 
     def _renew(self) -> None:
@@ -260,35 +265,35 @@ class OwnFaults:
         An expired lease is not extended. Its faults have ended, which `run` reports.
         """
         now = self._clock.boot()
-        end = now + limits.MAIN_LEASE
-        if end - self._lease_end >= _MAIN_RENEWAL / 2 and (now < self._lease_end or not self._uses):
+        end = now + limits.TOXIPROXY_LEASE
+        if end - self._lease_end >= _RENEWAL_INTERVAL_SECONDS / 2 and (now < self._lease_end or not self._active):
             self._lease_end = end
             self._proxy.set_lease(self._lease_end, MAIN_LEASE)
 
-    def _use(self, key: str, index: int, requested: WantedFault, target: str) -> Use:
+    def _create_injection(self, key: str, index: int, requested: RequestedFault, target: str) -> Injection:
         fault = self._executor.fault(requested.type)
         try:  # `Fault.decode` would reject the internal parameters that toxics need.
-            parameters = convert(requested.parameters, declared(requested.type).parameters)
+            parameters = convert(requested.parameters, proxy_fault_type(requested.type).parameters)
         except ValidationError as error:
             raise FaultRefused(f"{requested.type}: {error}") from None
-        return Use(index, fault, target, parameters, f"{key}#{index}", fault_seed(self._count, key, index))
+        return Injection(index, fault, target, parameters, f"{key}#{index}", fault_seed(self._change_count, key, index))
 
-    def _on(self, proxy: str) -> list[str]:
+    def _keys_on_proxy(self, proxy: str) -> list[str]:
         return [
             key
-            for key, injections in self._uses.items()
-            if any(injection.target == ON_PROXY + proxy for injection in injections)
+            for key, injections in self._active.items()
+            if any(injection.target == PROXY_TARGET_PREFIX + proxy for injection in injections)
         ]
 
-    async def _begin(self, injections: Sequence[Use]) -> None:
-        self._may_begin()  # Check again, because writing the undo record may have been slow.
+    async def _send_to_data_plane(self, injections: Sequence[Injection]) -> None:
+        self._check_can_inject()  # Check again, because writing the undo record may have been slow.
         self._renew()
         try:
             async with asyncio.timeout(limits.INJECT_TIMEOUT):
                 for injection in injections:
-                    injection.on = True
-                    key = key_on(injection.key, injection.target)
-                    proxy = injection.target.removeprefix(ON_PROXY)
+                    injection.maybe_active = True
+                    key = data_plane_key(injection.key, injection.target)
+                    proxy = injection.target.removeprefix(PROXY_TARGET_PREFIX)
                     parameters = encode_for_proxy(injection.parameters)
                     spec = FaultSpec(
                         key, injection.fault.type, proxy, parameters, injection.seed, self._lease_end, lease=MAIN_LEASE
@@ -296,35 +301,35 @@ class OwnFaults:
                     await self._proxy.inject(spec)
         except TimeoutError:
             raise Refused(f"the proxy process did not inject it within {limits.INJECT_TIMEOUT:g} s") from None
-        self._may_begin()
+        self._check_can_inject()
 
-    def _over_all(self, reason: str) -> None:
-        if self._uses:
-            log.warning("reverted the faults set through the toxiproxy API (%d): %s", len(self._uses), reason)
-        self._over(list(self._uses))
+    def _schedule_revert_all(self, reason: str) -> None:
+        if self._active:
+            log.warning("reverted the faults set through the toxiproxy API (%d): %s", len(self._active), reason)
+        self._schedule_revert(list(self._active))
 
-    def _over(self, keys: Iterable[str]) -> None:
+    def _schedule_revert(self, keys: Iterable[str]) -> None:
         for key in keys:
-            self._ending[key] = _Over(self._uses.pop(key))
+            self._pending_reverts[key] = _PendingRevert(self._active.pop(key))
 
-    async def _end(self, key: str) -> None:
+    async def _try_revert(self, key: str) -> None:
         """Make one attempt to revert a key that is scheduled for it."""
-        pending = self._ending.get(key)
+        pending = self._pending_reverts.get(key)
         if pending is None:
             return
-        async with pending.turn:
-            if key not in self._ending:
+        async with pending.lock:
+            if key not in self._pending_reverts:
                 return
             revert = await self._executor.revert(key)
             if revert.ok:
-                del self._ending[key]
+                del self._pending_reverts[key]
                 await self._executor.forget(key)
             else:
                 log.warning("%s could not be reverted yet: %s", key, revert.error)
 
-    async def _off(self, injections: Sequence[Use]) -> None:
+    async def _remove_from_data_plane(self, injections: Sequence[Injection]) -> None:
         for injection in injections:
             try:
-                await self._proxy.revert(key_on(injection.key, injection.target))
+                await self._proxy.revert(data_plane_key(injection.key, injection.target))
             except RaftchaosError as error:  # Reverting the undo record reports the error, and retries.
                 log.debug("%s was not reverted at once: %s", injection.key, error)

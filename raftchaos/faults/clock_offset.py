@@ -10,18 +10,18 @@ from typing import Any
 
 from raftchaos.faults import needs
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.processes.selecting import target as shortened
-from raftchaos.faults.resources.helper_fault import HelperFault
+from raftchaos.faults.processes.selecting import make_target_name as shortened
+from raftchaos.faults.resources.helper_fault import StressorFault
 from raftchaos.model.faults.clock_offset import FAULT, ClockOffsetParameters
-from raftchaos.subprocesses.plugin_files import program
+from raftchaos.subprocesses.plugin_files import plugin_executable
 
 
-class ClockOffset(HelperFault[ClockOffsetParameters]):
+class ClockOffset(StressorFault[ClockOffsetParameters]):
     """A fault that runs a command under libfaketime. Its target is `command:<file name>`."""
 
-    def why_not(self) -> str | None:
+    def unsupported_reason(self) -> str | None:
         """Return why the fault is unsupported, if libfaketime or the plug-in directory is missing."""
-        library_problem = super().why_not()
+        library_problem = super().unsupported_reason()
         plugins_problem = (
             None if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
         )
@@ -29,12 +29,12 @@ class ClockOffset(HelperFault[ClockOffsetParameters]):
 
     def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the command as the target, provided that it exists and no other user can modify it."""
-        path = program(self._host.plugins, parameters.command[0])
+        path = plugin_executable(self._host.plugins, parameters.command[0])
         return (shortened("command", path.name),)
 
-    def order(self, parameters: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
+    def stressor_parameters(self, parameters: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the command with its full path, the offset, and the path of libfaketime."""
-        path = program(self._host.plugins, parameters.command[0])
+        path = plugin_executable(self._host.plugins, parameters.command[0])
         return {
             "command": [os.fspath(path), *parameters.command[1:]],
             "offsetSeconds": parameters.offset_seconds,

@@ -11,42 +11,42 @@ from typing import Any
 
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.resources import host_room
-from raftchaos.faults.resources.helper_fault import HelperFault, named
+from raftchaos.faults.resources.helper_fault import StressorFault, resource_target
 from raftchaos.model.faults.cpu_load import FAULT, CpuLoadParameters
 from raftchaos.model.resolved import Pod
 
 
-class CpuLoad(HelperFault[CpuLoadParameters]):
+class CpuLoad(StressorFault[CpuLoadParameters]):
     """A fault that consumes CPU time. Its target is `cpu` or `cpu:pod=<pod>`."""
 
     def resolve(self, parameters: CpuLoadParameters, node: NodeContext) -> tuple[str, ...]:
         """Return one target for all of the machine's CPUs, or one per pod."""
 
         def check_target(pod: Pod | None) -> str:
-            workers, _ = _load(parameters)
-            host_room.check_processes(workers)
-            return named("cpu", pod)
+            workers, _ = _plan_workers(parameters)
+            host_room.check_process_headroom(workers)
+            return resource_target("cpu", pod)
 
-        return self.targets(node, check_target)
+        return self.resolve_targets(node, check_target)
 
-    def foretell(self, parameters: CpuLoadParameters, target: str) -> str:
+    def dry_run(self, parameters: CpuLoadParameters, target: str) -> str:
         """Describe how much CPU time the fault would consume."""
-        with self.room_of(target):
-            workers, percent = _load(parameters)
+        with self.limits_of(target):
+            workers, percent = _plan_workers(parameters)
         return f"keeps {workers} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
 
-    def order(self, parameters: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
+    def stressor_parameters(self, parameters: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the number of busy processes and the percentage of time for which each is busy."""
-        workers, percent = _load(parameters)
+        workers, percent = _plan_workers(parameters)
         return {"workers": workers, "percent": percent}
 
 
-def _load(parameters: CpuLoadParameters) -> tuple[int, float]:
+def _plan_workers(parameters: CpuLoadParameters) -> tuple[int, float]:
     """Return the number of busy processes and the percentage of time for which each is busy.
 
     The default is one process per usable CPU. Under a cgroup quota, the load is capped at what the peer can spare.
     """
-    usable_cpus, has_quota = host_room.cpus()
+    usable_cpus, has_quota = host_room.cpu_headroom()
     workers = parameters.workers or math.ceil(usable_cpus)
     if has_quota:
         workers = min(workers, math.ceil(usable_cpus))

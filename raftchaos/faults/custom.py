@@ -13,15 +13,15 @@ from raftchaos.faults import effects
 from raftchaos.faults.base import CatalogueFault, Host, NodeContext
 from raftchaos.faults.plugins import executables
 from raftchaos.faults.resources import marks
-from raftchaos.faults.threads import blocking
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.threads import run_blocking
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.faults.uses import undo_parameters
 from raftchaos.model.faults.custom import FAULT, CustomParameters
 from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.plugin_files import problem_of
+from raftchaos.subprocesses.plugin_files import validate_executable
 
-PREFIX = "plugin:"
-_OUTPUT = 4096
+TARGET_PREFIX = "plugin:"
+_MAX_OUTPUT_BYTES = 4096
 
 
 class CustomFault(CatalogueFault[CustomParameters]):
@@ -29,10 +29,10 @@ class CustomFault(CatalogueFault[CustomParameters]):
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, CustomParameters, host)
-        self._steps: dict[tuple[str, str], Step] = {}
-        self._counted: dict[tuple[str, str], dict[str, int]] = {}
+        self._undo_steps: dict[tuple[str, str], UndoStep] = {}
+        self._counters: dict[tuple[str, str], dict[str, int]] = {}
 
-    def why_not(self) -> str | None:
+    def unsupported_reason(self) -> str | None:
         """Require a plug-in directory."""
         if self._host.plugins is None:
             return "this peer allows no plug-ins (start it with --plugins DIR)"
@@ -41,37 +41,37 @@ class CustomFault(CatalogueFault[CustomParameters]):
     def resolve(self, parameters: CustomParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the plug-in as the target, provided that it exists and other users cannot modify it."""
         name = parameters.plugin
-        directory = self._folder(name)
-        available = executables.names(directory.parent)
+        directory = self._plugin_directory(name)
+        available = executables.list_plugins(directory.parent)
         if name not in available:
             raise NotFound(
                 f"the node {node.name} has no plug-in {name}; it has: {', '.join(available) or 'none'}",
                 hint="the operator of the peer puts its executables inject and revert there",
             )
-        for executable in executables.PAIR:
-            problem = problem_of(directory / executable)
+        for executable in executables.EXECUTABLE_NAMES:
+            problem = validate_executable(directory / executable)
             if problem:
                 raise Refused(f"the plug-in {name} is not run: {problem}", hint="correct its owner and permissions")
-        return (PREFIX + name,)
+        return (TARGET_PREFIX + name,)
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that runs the `revert` executable. The executor fills in the parameters."""
-        folder = str(self._folder(target.removeprefix(PREFIX)))
-        token = marks.token_of(self._host.owner, key, target)
+        folder = str(self._plugin_directory(target.removeprefix(TARGET_PREFIX)))
+        token = marks.make_token(self._host.owner, key, target)
         step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}
         return [{**step, "parameters": {}}]
 
     async def inject(self, key: str, target: str, parameters: CustomParameters, seed: int, lease_end: float) -> None:
         """Run the `inject` executable to completion. Processes that it leaves are marked, and end with the fault."""
         step = {**self.undo_steps(key, target)[0], "parameters": undo_parameters(parameters)}
-        self._steps[key, target] = step
-        self._counted[key, target] = {"touched": 0}
+        self._undo_steps[key, target] = step
+        self._counters[key, target] = {"touched": 0}
         path = Path(step["folder"]) / "inject"
         environment = executables.environment(step, seed=seed, lease_end=repr(lease_end))
         try:
             process = await starting.start_async(
                 [str(path)],
-                {**environment, marks.MARK: step["token"]},
+                {**environment, marks.TOKEN_VARIABLE: step["token"]},
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
                 cwd=path.parent,
@@ -79,29 +79,29 @@ class CustomFault(CatalogueFault[CustomParameters]):
             )
         except OSError as error:
             raise InjectionFailed(f"{path} cannot be started: {error.strerror}") from None
-        output_lines = (await starting.until_ended(process, _OUTPUT)).strip().splitlines()
+        output_lines = (await starting.wait_for_output(process, _MAX_OUTPUT_BYTES)).strip().splitlines()
         if process.returncode != 0:
             last_line = output_lines[-1] if output_lines else "no output"
             raise InjectionFailed(f"{path} ended with exit code {process.returncode}: {last_line}")
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Run the `revert` executable in the same way as the reaper."""
-        step = self._steps.get((key, target))
+        step = self._undo_steps.get((key, target))
         if step is None:
             return {"touched": 0}
-        await blocking(self._run_revert, (key, target), step)
-        return dict(self._counted[key, target])
+        await run_blocking(self._run_revert, (key, target), step)
+        return dict(self._counters[key, target])
 
-    def _run_revert(self, injection_id: tuple[str, str], step: Step) -> None:
+    def _run_revert(self, injection_id: tuple[str, str], step: UndoStep) -> None:
         """Revert and store the counters in the same thread, so that canceling the caller does not lose them."""
-        effects.add(self._counted[injection_id], executables.revert(step))
+        effects.add(self._counters[injection_id], executables.revert(step))
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""
-        self._steps.pop((key, target), None)
-        self._counted.pop((key, target), None)
+        self._undo_steps.pop((key, target), None)
+        self._counters.pop((key, target), None)
 
-    def _folder(self, name: str) -> Path:
+    def _plugin_directory(self, name: str) -> Path:
         assert self._host.plugins is not None
         return self._host.plugins / name
 

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from raftchaos.errors import MachineUnusable, RaftchaosError
+from raftchaos.errors import HostEnvironmentError, RaftchaosError
 
 if TYPE_CHECKING:
     from raftchaos.faults.base import Fault
@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 
 @contextlib.contextmanager
-def told_as(error_type: type[RaftchaosError], fault: str) -> Iterator[None]:
+def wrap_unexpected_errors(error_type: type[RaftchaosError], fault: str) -> Iterator[None]:
     """Log any exception other than a `RaftchaosError`, and raise it again as `error_type`."""
     try:
         yield
@@ -30,7 +30,9 @@ def told_as(error_type: type[RaftchaosError], fault: str) -> Iterator[None]:
         ) from error
 
 
-def usable(names: Iterable[str], make: Callable[[str], Fault]) -> tuple[dict[str, Fault], dict[str, str]]:
+def build_supported_faults(
+    names: Iterable[str], make: Callable[[str], Fault]
+) -> tuple[dict[str, Fault], dict[str, str]]:
     """Return the faults that this machine can inject, and the reason for each type that it cannot.
 
     A fault is also unsupported if creating it or calling its `unsupported_reason` raises an exception.
@@ -39,9 +41,9 @@ def usable(names: Iterable[str], make: Callable[[str], Fault]) -> tuple[dict[str
     unsupported: dict[str, str] = {}
     for name in sorted(names):
         try:
-            with told_as(MachineUnusable, name):
+            with wrap_unexpected_errors(HostEnvironmentError, name):
                 fault = make(name)
-                reason = fault.why_not()
+                reason = fault.unsupported_reason()
                 problem = f"{reason}; the peer checks again when it is restarted" if reason else None
         except RaftchaosError as error:
             problem = str(error)

@@ -13,20 +13,20 @@ from raftchaos import limits
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.resources import disks, folders
-from raftchaos.faults.resources.helper_fault import HelperFault
-from raftchaos.faults.resources.sizes import words
+from raftchaos.faults.resources.helper_fault import StressorFault
+from raftchaos.faults.resources.sizes import format_bytes
 from raftchaos.model.faults.disk_fill import FAULT, DiskFillParameters
-from raftchaos.model.safety import DISARM, SELF_HARM
+from raftchaos.model.safety import DISARM_HINT, SELF_HARM
 
-_FAULT_DISK_SIZE: Final = 1024 * 1024 * 1024
+_DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 
-_LEAST: Final = 1024 * 1024
+_MIN_FILL_BYTES: Final = 1024 * 1024
 """Filling less than this would have no noticeable effect."""
-_MACHINE: Final = {"/": "/", "/run": "/run", "/var/log": "/var/log", "/proc/self/fd/2": "this peer's log"}
+_CRITICAL_PATHS: Final = {"/": "/", "/run": "/run", "/var/log": "/var/log", "/proc/self/fd/2": "this peer's log"}
 """The paths, with their descriptions, where a full disk breaks logins, services or logging."""
 
 
-class DiskFill(HelperFault[DiskFillParameters]):
+class DiskFill(StressorFault[DiskFillParameters]):
     """A fault that takes up disk space. Its targets are `path:<directory>`."""
 
     def resolve(self, parameters: DiskFillParameters, node: NodeContext) -> tuple[str, ...]:
@@ -35,71 +35,79 @@ class DiskFill(HelperFault[DiskFillParameters]):
         The fault is refused if there is no space to fill. It is also refused if the machine or this peer depends on the
         file system, unless the experiment disarms the `selfHarm` check.
         """
-        return self.targets(node, lambda pod: self._look(parameters, folders.meant(parameters.path, pod), node))
+        return self.resolve_targets(
+            node, lambda pod: self._check_target(parameters, folders.resolve_directory(parameters.path, pod), node)
+        )
 
-    def _look(self, parameters: DiskFillParameters, path: str, node: NodeContext) -> str:
-        critical_contents = list(self._holds(path))
+    def _check_target(self, parameters: DiskFillParameters, path: str, node: NodeContext) -> str:
+        critical_contents = list(self._critical_contents(path))
         if critical_contents and SELF_HARM not in node.disarmed:
             raise Refused(
-                f"the fault would take {words(max(self._room(parameters, path), 0))} of {disks.below(path)}, "
+                f"the fault would take {format_bytes(max(self._fillable_bytes(parameters, path), 0))} of "
+                f"{disks.filesystem_of(path)}, "
                 f"which holds {', '.join(critical_contents)}",
-                hint=f"name another file system, or {DISARM}",
+                hint=f"name another file system, or {DISARM_HINT}",
             )
-        free = disks.free(path)
-        floor = self._floor(parameters, path)
-        if free - floor < _LEAST:
+        free = disks.free_bytes(path)
+        floor = self._floor_bytes(parameters, path)
+        if free - floor < _MIN_FILL_BYTES:
             raise Refused(
-                f"{words(free)} are free on {disks.below(path)}, of which {words(floor)} must stay free: nothing can "
+                f"{format_bytes(free)} are free on {disks.filesystem_of(path)}, "
+                f"of which {format_bytes(floor)} must stay free: nothing can "
                 "be filled",
                 hint="free some space, or name a file system with more free space",
             )
-        if self._room(parameters, path) < _LEAST:
+        if self._fillable_bytes(parameters, path) < _MIN_FILL_BYTES:
             raise Refused(f"{path} is filled to {parameters.percent:g} % already", hint="use a higher percentage")
-        return folders.target(path)
+        return folders.directory_target(path)
 
-    def foretell(self, parameters: DiskFillParameters, target: str) -> str:
+    def dry_run(self, parameters: DiskFillParameters, target: str) -> str:
         """Describe how much of which file system the fault would fill."""
-        path = folders.path_of(target)
-        with self.room_of(target):
-            fill_size = words(self._room(parameters, path))
-            free = words(disks.free(path))
-        return f"takes {fill_size} of {disks.below(path)}, where {free} are free"
+        path = folders.directory_of_target(target)
+        with self.limits_of(target):
+            fill_size = format_bytes(self._fillable_bytes(parameters, path))
+            free = format_bytes(disks.free_bytes(path))
+        return f"takes {fill_size} of {disks.filesystem_of(path)}, where {free} are free"
 
-    def files_of(self, target: str, token: str) -> list[str]:
+    def created_paths(self, target: str, token: str) -> list[str]:
         """Return the path of the file that takes up the space."""
-        return [f"{folders.path_of(target)}/.raftchaos-fill-{token}"]
+        return [f"{folders.directory_of_target(target)}/.raftchaos-fill-{token}"]
 
-    def order(self, parameters: DiskFillParameters, target: str, files: list[str]) -> dict[str, Any]:
+    def stressor_parameters(self, parameters: DiskFillParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return how much to fill, how much to leave free, and whether to keep it free when others write."""
-        path = folders.path_of(target)
-        maintains_floor = disks.below(path).in_memory or any(self._holds(path))
+        path = folders.directory_of_target(target)
+        maintains_floor = disks.filesystem_of(path).in_memory or any(self._critical_contents(path))
         return {
             "file": files[0],
-            "bytes": self._wanted(parameters, path),
-            "floor": self._floor(parameters, path),
+            "bytes": self._requested_bytes(parameters, path),
+            "floor": self._floor_bytes(parameters, path),
             "kept": maintains_floor,
         }
 
-    def _holds(self, path: str) -> Iterator[str]:
+    def _critical_contents(self, path: str) -> Iterator[str]:
         """Yield descriptions of the critical paths that share a file system with `path`."""
-        for critical_path, description in {**_MACHINE, str(self._host.data_dir): "this peer's data"}.items():
+        for critical_path, description in {**_CRITICAL_PATHS, str(self._host.data_dir): "this peer's data"}.items():
             with contextlib.suppress(OSError):
-                if disks.same_room(path, critical_path):
+                if disks.shares_free_space(path, critical_path):
                     yield description
 
-    def _floor(self, parameters: DiskFillParameters, path: str) -> int:
+    def _floor_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         """Return the bytes to leave free. The floor is higher where the machine or this peer needs to write."""
-        return max(parameters.leave_free_bytes, 2 * limits.DISK_FREE if any(self._holds(path)) else 0)
+        return max(
+            parameters.leave_free_bytes, 2 * limits.MIN_FREE_DISK_BYTES if any(self._critical_contents(path)) else 0
+        )
 
-    def _room(self, parameters: DiskFillParameters, path: str) -> int:
+    def _fillable_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         """Return the bytes that the fault would fill now."""
-        return min(self._wanted(parameters, path), disks.free(path) - self._floor(parameters, path))
+        return min(
+            self._requested_bytes(parameters, path), disks.free_bytes(path) - self._floor_bytes(parameters, path)
+        )
 
-    def _wanted(self, parameters: DiskFillParameters, path: str) -> int:
+    def _requested_bytes(self, parameters: DiskFillParameters, path: str) -> int:
         if parameters.percent is not None:
-            size = disks.size(path)
-            return int(size * parameters.percent / 100) - (size - disks.free(path))
-        return parameters.bytes or _FAULT_DISK_SIZE
+            size = disks.usable_bytes(path)
+            return int(size * parameters.percent / 100) - (size - disks.free_bytes(path))
+        return parameters.bytes or _DEFAULT_FILL_BYTES
 
 
 def make(host: Host) -> DiskFill:

@@ -12,20 +12,20 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults.base import CatalogueFault, Host, Lost, NodeContext
+from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext
 from raftchaos.faults.processes import selecting
-from raftchaos.faults.processes.containers import groups_of
-from raftchaos.faults.recent import Recent
+from raftchaos.faults.processes.containers import read_cgroup_file
+from raftchaos.faults.recent import TargetCache
 from raftchaos.faults.resources import groups, io_limits, undo
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.model.faults.disk_throttle import FAULT, DiskThrottleParameters
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _CgroupDisk:
     """A cgroup and the disk for which it is throttled."""
 
-    group: Path
+    cgroup: Path
     device: str
 
 
@@ -33,24 +33,24 @@ class _Place:
 class _Throttle:
     """The state of one injection."""
 
-    place: _Place
-    step: Step
-    passed: dict[str, int]
+    cgroup_disk: _CgroupDisk
+    step: UndoStep
+    initial_counters: dict[str, int]
     """The I/O counters at the time when the limits were last set."""
-    seen: dict[str, int]
+    latest_counters: dict[str, int]
     """The I/O counters at the latest poll."""
     limits: dict[str, int] = field(default_factory=dict)
     touched: int = 0
     """The number of reads and writes in intervals with enough I/O for the limits to have had an effect."""
     effect: dict[str, int] | None = None
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Account for the I/O since the previous poll. Raises `OSError`."""
-        current = io_limits.stat(self.place.group, self.place.device)
-        delta = {counter: count - self.seen[counter] for counter, count in current.items()}
-        if io_limits.held(self.limits, delta):
+        current = io_limits.read_io_stat(self.cgroup_disk.cgroup, self.cgroup_disk.device)
+        delta = {counter: count - self.latest_counters[counter] for counter, count in current.items()}
+        if io_limits.may_have_throttled(self.limits, delta):
             self.touched += delta["rios"] + delta["wios"]
-        self.seen = current
+        self.latest_counters = current
 
 
 class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
@@ -61,35 +61,35 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, DiskThrottleParameters, host)
-        self._places: Recent[_Place] = Recent()
+        self._resolved: TargetCache[_CgroupDisk] = TargetCache()
         self._throttles: dict[tuple[str, str], _Throttle] = {}
 
     def resolve(self, parameters: DiskThrottleParameters, node: NodeContext) -> tuple[str, ...]:
         """Return one target per cgroup. A cgroup that contains the peer or cannot be limited is refused."""
-        device = _disk(parameters.path)
+        device = _resolve_disk(parameters.path)
         own_pids = {*self._host.own_pids(), os.getpid()}
-        root = groups.mount()
+        root = groups.unified_mount_point()
         assert root is not None  # Without cgroup v2, the fault is reported as unsupported.
         targets = set()
         for proc in selecting.select(parameters, own_pids, node.pods):
-            cgroup = unified(groups_of(proc.pid))
-            _check(root, cgroup, own_pids)
-            name = selecting.target("io", f"{cgroup} {device}")
-            self._places[name] = _Place(root / cgroup.lstrip("/"), device)
+            cgroup = unified_cgroup_path(read_cgroup_file(proc.pid))
+            _check_cgroup(root, cgroup, own_pids)
+            name = selecting.make_target_name("io", f"{cgroup} {device}")
+            self._resolved[name] = _CgroupDisk(root / cgroup.lstrip("/"), device)
             targets.add(name)
         return tuple(sorted(targets))
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that restores the cgroup's current limits."""
-        cgroup_disk = self._places[target]
-        step: Step = {"do": "resources.restore_io", "group": str(cgroup_disk.group), "device": cgroup_disk.device}
+        cgroup_disk = self._resolved[target]
+        step: UndoStep = {"do": "resources.restore_io", "group": str(cgroup_disk.cgroup), "device": cgroup_disk.device}
         try:
             step |= {
-                "before": io_limits.read(cgroup_disk.group, cgroup_disk.device),
-                "passed": io_limits.stat(cgroup_disk.group, cgroup_disk.device),
+                "before": io_limits.read_io_limits(cgroup_disk.cgroup, cgroup_disk.device),
+                "passed": io_limits.read_io_stat(cgroup_disk.cgroup, cgroup_disk.device),
             }
         except OSError as error:
-            raise NotFound(f"the limits of {cgroup_disk.group} cannot be read: {error}") from None
+            raise NotFound(f"the limits of {cgroup_disk.cgroup} cannot be read: {error}") from None
         self._throttles[key, target] = _Throttle(cgroup_disk, step, step["passed"], step["passed"])
         return [step]
 
@@ -98,15 +98,17 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
     ) -> None:
         """Set the configured limits, and leave the cgroup's other limits unchanged."""
         throttle = self._throttles[key, target]
-        cgroup_disk = throttle.place
+        cgroup_disk = throttle.cgroup_disk
         throttle.effect = None
         try:
-            throttle.passed = throttle.seen = io_limits.stat(cgroup_disk.group, cgroup_disk.device)
-            throttle.limits = parameters.limits()
+            throttle.initial_counters = throttle.latest_counters = io_limits.read_io_stat(
+                cgroup_disk.cgroup, cgroup_disk.device
+            )
+            throttle.limits = parameters.io_max_limits()
             throttle.touched = 0
-            io_limits.write(cgroup_disk.group, cgroup_disk.device, throttle.limits)
+            io_limits.write_io_limits(cgroup_disk.cgroup, cgroup_disk.device, throttle.limits)
         except OSError as error:
-            raise InjectionFailed(f"the limits of {cgroup_disk.group} cannot be set: {error}") from None
+            raise InjectionFailed(f"the limits of {cgroup_disk.cgroup} cannot be set: {error}") from None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Restore the original limits, and return the I/O that took place during the fault."""
@@ -115,8 +117,8 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
             return {"touched": 0}
         if throttle.effect is None:
             with contextlib.suppress(OSError):  # The cgroup or the disk is gone.
-                throttle.look()
-            effect = undo.restore_io({**throttle.step, "passed": throttle.passed})
+                throttle.poll()
+            effect = undo.restore_io_limits({**throttle.step, "passed": throttle.initial_counters})
             throttle.effect = {**effect, "touched": throttle.touched}
         return throttle.effect
 
@@ -128,18 +130,20 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         if throttle.effect is not None:
             return dict(throttle.effect)
         try:
-            throttle.look()
-            transferred = io_limits.passed(throttle.place.group, throttle.place.device, throttle.passed)
+            throttle.poll()
+            transferred = io_limits.io_since(
+                throttle.cgroup_disk.cgroup, throttle.cgroup_disk.device, throttle.initial_counters
+            )
         except OSError:
             transferred = {}
         return {**transferred, "touched": throttle.touched}
 
-    async def lost(self) -> Lost:
+    async def ended_early(self) -> EndedInjections:
         """Report nothing as lost, but poll the counters, since throttling is visible only while it happens."""
         for throttle in self._throttles.values():
             if throttle.effect is None:
                 with contextlib.suppress(OSError):
-                    throttle.look()
+                    throttle.poll()
         return {}
 
     async def forget(self, key: str, target: str) -> None:
@@ -151,7 +155,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         active = []
         for (key, target), throttle in self._throttles.items():
             try:
-                current_limits = io_limits.read(throttle.place.group, throttle.place.device)
+                current_limits = io_limits.read_io_limits(throttle.cgroup_disk.cgroup, throttle.cgroup_disk.device)
             except OSError:
                 continue
             if current_limits != throttle.step["before"]:
@@ -159,7 +163,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         return active
 
 
-def unified(text: str | None) -> str:
+def unified_cgroup_path(text: str | None) -> str:
     """Return the cgroup v2 path from the contents of /proc/PID/cgroup, or "/" if there is none."""
     for line in (text or "").splitlines():
         hierarchy_id, _, path = line.split(":", 2)
@@ -168,23 +172,23 @@ def unified(text: str | None) -> str:
     return "/"
 
 
-def _disk(path: str) -> str:
+def _resolve_disk(path: str) -> str:
     try:
-        return io_limits.device_of(path)
+        return io_limits.disk_device(path)
     except FileNotFoundError:
         raise NotFound(f"found nothing at {path}, expected a file or folder on the disk") from None
     except (OSError, ValueError) as error:
         raise Refused(f"{path} cannot be throttled: {error}", hint="name a path on a local disk") from None
 
 
-def _check(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
+def _check_cgroup(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
     folder = root / cgroup.lstrip("/")
     if not cgroup.strip("/"):
         raise Refused(
             "a selected process is in the root of the control groups, which has no limits",
             hint="run it as a systemd unit or in a container",
         )
-    if any(inside(cgroup, unified(groups_of(pid))) for pid in own_pids):
+    if any(contains_cgroup(cgroup, unified_cgroup_path(read_cgroup_file(pid))) for pid in own_pids):
         raise Refused(f"this peer itself is in the control group {cgroup}", hint="select other processes")
     if not (folder / "io.max").exists():
         raise Refused(
@@ -198,7 +202,7 @@ def _check(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
         )
 
 
-def inside(cgroup: str, other: str) -> bool:
+def contains_cgroup(cgroup: str, other: str) -> bool:
     """Return whether `cgroup` is `other` or one of its ancestors."""
     return other == cgroup or other.startswith(f"{cgroup}/")
 

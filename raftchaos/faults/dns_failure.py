@@ -11,44 +11,48 @@ from typing import Final
 
 from raftchaos.faults.base import Host
 from raftchaos.faults.network import guard
-from raftchaos.faults.network.fault import RulesFault
-from raftchaos.faults.network.rules import Deed, Traffic, dropping, rejecting
+from raftchaos.faults.network.fault import NftFault
+from raftchaos.faults.network.rules import PacketAction, PacketMatch, drop_action, reject_action
 from raftchaos.model.faults.dns_failure import FAULT, DnsFailureParameters
 
-PORTS: Final = ((53, 53), (853, 853))
+DNS_PORTS: Final = ((53, 53), (853, 853))
 """DNS (RFC 1035) and DNS over TLS (RFC 7858)."""
 _HOSTS_FILE: Final = Path("/etc/hosts")
 
 
-class DnsFailure(RulesFault[DnsFailureParameters]):
+class DnsFailure(NftFault[DnsFailureParameters]):
     """A fault that blocks DNS traffic. Its target is `network:<namespace, interface, servers>`."""
 
-    def traffic(self, parameters: DnsFailureParameters, interface: str) -> Traffic:
+    def packet_match(self, parameters: DnsFailureParameters, interface: str) -> PacketMatch:
         """Match incoming responses to cause a timeout, or outgoing queries to refuse them.
 
         A timeout drops responses because the sender would notice a dropped query, and would give up sooner than it does
         when a response is lost in the network.
         """
         is_timeout = parameters.mode == "timeout"
-        return Traffic(interface, ports=PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)
+        return PacketMatch(interface, ports=DNS_PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)
 
-    def deed(self, parameters: DnsFailureParameters) -> Deed:
+    def packet_action(self, parameters: DnsFailureParameters) -> PacketAction:
         """Drop the packets, or reject them as a closed port would."""
-        return dropping(parameters.percent) if parameters.mode == "timeout" else rejecting("closed", parameters.percent)
+        return (
+            drop_action(parameters.percent)
+            if parameters.mode == "timeout"
+            else reject_action("closed", parameters.percent)
+        )
 
-    def look_at_net(
+    def check_self_isolation(
         self,
         parameters: DnsFailureParameters,
-        packet_match: Traffic,
+        packet_match: PacketMatch,
         is_own_namespace: bool,
         cluster: Sequence[tuple[guard.Address, int]],
     ) -> None:
         """Also refuse the fault if this peer needs DNS to reach other peers."""
-        super().look_at_net(parameters, packet_match, is_own_namespace, cluster)
-        _, named_endpoints = guard.split_cluster(self._host.cluster_addresses())
+        super().check_self_isolation(parameters, packet_match, is_own_namespace, cluster)
+        _, named_endpoints = guard.split_cluster_addresses(self._host.cluster_addresses())
         static_names = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []
         if is_own_namespace:
-            guard.check_names({name for name, _ in named_endpoints} - set(static_names))
+            guard.check_peer_names({name for name, _ in named_endpoints} - set(static_names))
 
 
 def make(host: Host) -> DnsFailure:

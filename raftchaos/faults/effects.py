@@ -22,7 +22,9 @@ def add(total: dict[str, int], effect: Mapping[str, int]) -> None:
         total[name] = total.get(name, 0) + int(count)
 
 
-def together(first: Sequence[Mapping[str, int]], second: Sequence[Mapping[str, int]]) -> tuple[dict[str, int], ...]:
+def sum_per_fault(
+    first: Sequence[Mapping[str, int]], second: Sequence[Mapping[str, int]]
+) -> tuple[dict[str, int], ...]:
     """Sum the counters of the same faults over two periods that do not overlap."""
     total: list[dict[str, int]] = [{} for _ in range(max(len(first), len(second)))]
     for effects in (first, second):
@@ -31,7 +33,7 @@ def together(first: Sequence[Mapping[str, int]], second: Sequence[Mapping[str, i
     return tuple(total)
 
 
-def larger(
+def max_per_fault(
     first_snapshot: tuple[dict[str, int], ...], second_snapshot: tuple[dict[str, int], ...]
 ) -> tuple[dict[str, int], ...]:
     """Merge two snapshots of the same faults' counters. Counters only grow, so the larger value is newer."""

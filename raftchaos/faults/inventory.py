@@ -13,14 +13,14 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.faults.base import Fault
-from raftchaos.faults.defects import told_as
+from raftchaos.faults.defects import wrap_unexpected_errors
 from raftchaos.faults.undo_records import UndoRecord
-from raftchaos.faults.uses import Use
-from raftchaos.model.api.faults import SeenFault
+from raftchaos.faults.uses import Injection
+from raftchaos.model.api.faults import ObservedFault
 
 log = logging.getLogger(__name__)
 
-Observed = list[tuple[str, str]] | None
+ObservedInjections = list[tuple[str, str]] | None
 """The key and target of each active injection of a fault type, or None if they are unknown."""
 
 UNKNOWN_TYPE: Final = "?"
@@ -28,11 +28,11 @@ UNKNOWN_TYPE: Final = "?"
 
 async def take_inventory(
     faults: Mapping[str, Fault],
-    injections_by_run: Mapping[str, Sequence[Use]],
+    injections_by_run: Mapping[str, Sequence[Injection]],
     records: Iterable[UndoRecord],
     effects: bool = True,
     types: frozenset[str] | None = None,
-) -> tuple[SeenFault, ...]:
+) -> tuple[ObservedFault, ...]:
     """Return every fault that is active or should be, sorted by run, type and target.
 
     Args:
@@ -49,16 +49,18 @@ async def take_inventory(
     counted = (
         [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
     )
-    effect_by_id = dict(zip(map(id, counted), await asyncio.gather(*map(_effect, counted)), strict=True))
-    inventory: list[SeenFault] = []
+    effect_by_id = dict(zip(map(id, counted), await asyncio.gather(*map(_current_effect, counted)), strict=True))
+    inventory: list[ObservedFault] = []
     for record in records:
         injections = injections_by_run.get(record.run, ())
         for injection in injections:
             identity = (injection.fault.type, injection.key, injection.target)
-            status = _mark(injection, identity in unclaimed, readable=observed.get(injection.fault.type) is not None)
+            status = _drift_status(
+                injection, identity in unclaimed, readable=observed.get(injection.fault.type) is not None
+            )
             unclaimed.discard(identity)
             inventory.append(
-                SeenFault(
+                ObservedFault(
                     record.run,
                     injection.fault.type,
                     injection.target,
@@ -68,37 +70,39 @@ async def take_inventory(
                 )
             )
         if not injections:
-            inventory += _of_earlier(record, unclaimed)
-    inventory += [SeenFault(run_of(key), name, target, False, SeenFault.LEFT_OVER) for name, key, target in unclaimed]
+            inventory += _claim_for_foreign_record(record, unclaimed)
+    inventory += [
+        ObservedFault(run_of_key(key), name, target, False, ObservedFault.LEFT_OVER) for name, key, target in unclaimed
+    ]
     return tuple(sorted(inventory, key=lambda entry: (entry.run, entry.fault, entry.target)))
 
 
-def run_of(key: str) -> str:
+def run_of_key(key: str) -> str:
     """Return the run to which a key belongs, or the key itself if it does not have the form `<run>#<index>`."""
     return key.partition("#")[0]
 
 
-def _of_earlier(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[SeenFault]:
+def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[ObservedFault]:
     """Claim the observed faults of a record that an earlier incarnation or another holder wrote."""
-    claimed = sorted(identity for identity in unclaimed if run_of(identity[1]) == record.run)
+    claimed = sorted(identity for identity in unclaimed if run_of_key(identity[1]) == record.run)
     unclaimed.difference_update(claimed)
     if not claimed:
-        return [SeenFault(record.run, UNKNOWN_TYPE, "", True, SeenFault.MISSING)]
-    return [SeenFault(record.run, name, target, True, "") for name, _, target in claimed]
+        return [ObservedFault(record.run, UNKNOWN_TYPE, "", True, ObservedFault.MISSING)]
+    return [ObservedFault(record.run, name, target, True, "") for name, _, target in claimed]
 
 
-def _mark(injection: Use, is_observed: bool, *, readable: bool) -> str:
+def _drift_status(injection: Injection, is_observed: bool, *, readable: bool) -> str:
     if not readable:
-        return SeenFault.UNREADABLE
-    if injection.on == is_observed:
-        return "" if injection.on else SeenFault.DORMANT
-    return SeenFault.LEFT_OVER if is_observed else SeenFault.MISSING
+        return ObservedFault.UNREADABLE
+    if injection.maybe_active == is_observed:
+        return "" if injection.maybe_active else ObservedFault.DORMANT
+    return ObservedFault.LEFT_OVER if is_observed else ObservedFault.MISSING
 
 
-async def _observe(fault: Fault) -> Observed:
+async def _observe(fault: Fault) -> ObservedInjections:
     try:
         async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
-            with told_as(Refused, fault.type):
+            with wrap_unexpected_errors(Refused, fault.type):
                 return await fault.observe()
     except (RaftchaosError, TimeoutError) as error:
         log.warning(
@@ -107,9 +111,9 @@ async def _observe(fault: Fault) -> Observed:
         return None
 
 
-async def _effect(injection: Use) -> dict[str, int]:
+async def _current_effect(injection: Injection) -> dict[str, int]:
     try:
         async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
-            return await injection.effect()
+            return await injection.current_effect()
     except (RaftchaosError, TimeoutError):
-        return dict(injection.past)
+        return dict(injection.past_effect)

@@ -18,53 +18,53 @@ from typing import Final
 from raftchaos.kubernetes import SERVICE_ACCOUNT
 from raftchaos.subprocesses import starting
 
-PROBE_TIMEOUT: Final = 5.0
-_CAPABILITIES: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
+CHECK_TIMEOUT_SECONDS: Final = 5.0
+_CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
 """The capability numbers from linux/capability.h."""
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
+class Requirement:
     """A feature or permission that a fault requires of a machine."""
 
     name: str
     meaning: str
-    how: str
+    remedy: str
     """The action by which an administrator meets the requirement."""
-    probe: Callable[[], str | None]
+    check: Callable[[], str | None]
     """Returns a description of what is missing, or None if this machine meets the requirement."""
-    serves: str = ""
+    also_needed_for: str = ""
     """The features that depend on the requirement, apart from the faults that declare it."""
 
 
-def why_not(names: Sequence[str]) -> str | None:
+def unsupported_reason(names: Sequence[str]) -> str | None:
     """Describe the named requirements that are not met, with their remedies, or return None.
 
     Raises:
         KeyError: If a name is not in `REQUIREMENTS`.
     """
-    unmet = [(NEEDS[name], problem) for name in names if (problem := lacks(name))]
-    return "; ".join(f"{problem} ({requirement.how})" for requirement, problem in unmet) or None
+    unmet = [(REQUIREMENTS[name], problem) for name in names if (problem := check_requirement(name))]
+    return "; ".join(f"{problem} ({requirement.remedy})" for requirement, problem in unmet) or None
 
 
 @functools.cache
-def lacks(name: str) -> str | None:
+def check_requirement(name: str) -> str | None:
     """Describe what is missing for a requirement, or return None if it is met."""
-    return NEEDS[name].probe()
+    return REQUIREMENTS[name].check()
 
 
 def has_capability(name: str) -> bool:
     """Return whether this process currently has an effective capability. See capabilities(7)."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("CapEff:"):
-            return bool(int(line.split()[1], 16) >> _CAPABILITIES[name] & 1)
+            return bool(int(line.split()[1], 16) >> _CAPABILITY_BITS[name] & 1)
     return False
 
 
-def tried(*command: str) -> str | None:
+def try_command(*command: str) -> str | None:
     """Run a command, and return None if it succeeds, or else a message with its last line of output."""
     try:
-        completed = starting.run(command, timeout=PROBE_TIMEOUT)
+        completed = starting.run(command, timeout=CHECK_TIMEOUT_SECONDS)
     except FileNotFoundError:
         return f"{command[0]} is not installed"
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -75,69 +75,71 @@ def tried(*command: str) -> str | None:
     return None if completed.returncode == 0 else f"{' '.join(command)}: {output_lines[-1]}"
 
 
-def _nothing() -> None:
+def _always_met() -> None:
     return None
 
 
-def _capability(name: str) -> Callable[[], str | None]:
+def _capability_check(name: str) -> Callable[[], str | None]:
     return lambda: None if has_capability(name) else f"the peer lacks the capability {name}"
 
 
-def _program(*names: str) -> Callable[[], str | None]:
+def _program_check(*names: str) -> Callable[[], str | None]:
     """Return a check that at least one of the programs is installed."""
-    return lambda: None if any(starting.find(name) for name in names) else f"{' or '.join(names)} is not installed"
+    return lambda: (
+        None if any(starting.find_program(name) for name in names) else f"{' or '.join(names)} is not installed"
+    )
 
 
-def _nftables() -> str | None:
+def _check_nftables() -> str | None:
     if not has_capability("CAP_NET_ADMIN"):  # The requirement `netAdmin` reports this.
-        return _program("nft")()
-    return tried("nft", "--check", "add", "table", "inet", "raftchaos")
+        return _program_check("nft")()
+    return try_command("nft", "--check", "add", "table", "inet", "raftchaos")
 
 
-def _in_own_network(*command: str) -> str | None:
+def _try_in_new_netns(*command: str) -> str | None:
     """Try a command in a new network namespace, so that it does not affect the host.
 
     Without the permission to create one, this only checks that the program is installed. Other problems then appear at
     injection.
     """
     if not (has_capability("CAP_SYS_ADMIN") and has_capability("CAP_NET_ADMIN")):
-        return _program(command[0])()
-    return tried("unshare", "--net", *command)
+        return _program_check(command[0])()
+    return try_command("unshare", "--net", *command)
 
 
-def _netem() -> str | None:
-    missing = _traffic_control()
+def _check_netem() -> str | None:
+    missing = _check_traffic_control()
     if missing:
         return missing
-    failure = _in_own_network("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
+    failure = _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
     return "this kernel cannot delay packets; use the proxy" if failure else None
 
 
-def _traffic_control() -> str | None:
-    return _in_own_network("tc", "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "32k", "latency", "1s")  # fmt: skip # noqa: E501
+def _check_traffic_control() -> str | None:
+    return _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "32k", "latency", "1s")  # fmt: skip # noqa: E501
 
 
-def _cgroup2() -> str | None:
+def _check_cgroup2() -> str | None:
     if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
         return "cgroup v2 is not mounted at /sys/fs/cgroup"
     return None if os.access("/sys/fs/cgroup/cgroup.procs", os.W_OK) else "the peer may not write to /sys/fs/cgroup"
 
 
-def _io_controller() -> str | None:
-    missing = _cgroup2()
+def _check_io_controller() -> str | None:
+    missing = _check_cgroup2()
     if missing:
         return missing
     controllers = Path("/sys/fs/cgroup/cgroup.controllers").read_text().split()
     return None if "io" in controllers else "the io controller of cgroup v2 is not available"
 
 
-def _systemd() -> str | None:
+def _check_systemd() -> str | None:
     if not Path("/run/systemd/system").is_dir():
         return "this machine does not run systemd"
-    return _program("systemctl")()
+    return _program_check("systemctl")()
 
 
-def _kubernetes() -> str | None:
+def _check_kubernetes() -> str | None:
     return None if (SERVICE_ACCOUNT / "token").exists() else "this is not a pod with a service account"
 
 
@@ -150,60 +152,75 @@ def faketime_library(directories: Sequence[str] = ("/usr/lib", "/usr/lib64", "/u
     return None
 
 
-def _faketime() -> str | None:
+def _check_faketime() -> str | None:
     return None if faketime_library() else "libfaketime is not installed"
 
 
-_ROOT: Final = (
+_CAPABILITY_REMEDY: Final = (
     "start the peer as root, or give it the capability: AmbientCapabilities= of its systemd unit, --cap-add of its "
     "container"
 )
 
-NEEDS: Final[dict[str, Need]] = {
+REQUIREMENTS: Final[dict[str, Requirement]] = {
     need.name: need
     for need in (
-        Need("proxy", "a proxy of the node that relays the traffic", "add one with `raftchaos proxy add`", _nothing),
-        Need("plugins", "a folder of plug-ins that the peer allows", "start the peer with --plugins DIR", _nothing),
-        Need("netAdmin", "the permission to change the network (CAP_NET_ADMIN)", _ROOT, _capability("CAP_NET_ADMIN")),
-        Need(
+        Requirement(
+            "proxy", "a proxy of the node that relays the traffic", "add one with `raftchaos proxy add`", _always_met
+        ),
+        Requirement(
+            "plugins", "a folder of plug-ins that the peer allows", "start the peer with --plugins DIR", _always_met
+        ),
+        Requirement(
+            "netAdmin",
+            "the permission to change the network (CAP_NET_ADMIN)",
+            _CAPABILITY_REMEDY,
+            _capability_check("CAP_NET_ADMIN"),
+        ),
+        Requirement(
             "sysAdmin",
             "the permission to enter namespaces (CAP_SYS_ADMIN)",
-            _ROOT,
-            _capability("CAP_SYS_ADMIN"),
+            _CAPABILITY_REMEDY,
+            _capability_check("CAP_SYS_ADMIN"),
             "faults in the network of a container",
         ),
-        Need(
+        Requirement(
             "kill",
             "the permission to signal processes of other users (CAP_KILL)",
-            _ROOT,
-            _capability("CAP_KILL"),
+            _CAPABILITY_REMEDY,
+            _capability_check("CAP_KILL"),
             "faults of processes of other users",
         ),
-        Need("nftables", "nftables in the kernel, and its tool", "install the package nftables", _nftables),
-        Need("trafficControl", "tbf in the kernel, and tc", "install the package iproute2", _traffic_control),
-        Need(
+        Requirement(
+            "nftables", "nftables in the kernel, and its tool", "install the package nftables", _check_nftables
+        ),
+        Requirement(
+            "trafficControl", "tbf in the kernel, and tc", "install the package iproute2", _check_traffic_control
+        ),
+        Requirement(
             "netem",
             "netem in the kernel, and tc",
             "load sch_netem, e.g. from linux-modules-extra",
-            _netem,
+            _check_netem,
         ),
-        Need(
+        Requirement(
             "cgroup2",
             "cgroup v2 with the permission to make groups",
             "boot with systemd.unified_cgroup_hierarchy=1, and start the peer as root",
-            _cgroup2,
+            _check_cgroup2,
             "control groups of the loads that faults start",
         ),
-        Need("ioController", "the io controller of cgroup v2", "enable it in the root's subtree", _io_controller),
-        Need(
+        Requirement(
+            "ioController", "the io controller of cgroup v2", "enable it in the root's subtree", _check_io_controller
+        ),
+        Requirement(
             "systemd",
             "systemd as the first process",
             "use a command in place of a unit",
-            _systemd,
+            _check_systemd,
             "process_restart of a unit",
         ),
-        Need("kubernetes", "a node of Kubernetes", "apply deploy/kubernetes/nodes", _kubernetes),
-        Need("faketime", "libfaketime", "install the package libfaketime", _faketime),
+        Requirement("kubernetes", "a node of Kubernetes", "apply deploy/kubernetes/nodes", _check_kubernetes),
+        Requirement("faketime", "libfaketime", "install the package libfaketime", _check_faketime),
     )
 }
 """All requirements, by the names that the faults in `raftchaos.model.faults` use."""

@@ -9,54 +9,55 @@ from typing import Final
 
 from raftchaos.faults.base import Host
 from raftchaos.faults.network import queues
-from raftchaos.faults.network.fault import Spot
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
-from raftchaos.faults.network.queue_fault import QueueFault
-from raftchaos.faults.network.rules import Deed, classifying, policing
-from raftchaos.faults.threads import blocking
+from raftchaos.faults.network.fault import TargetLocation
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.queue_fault import TcFault
+from raftchaos.faults.network.rules import PacketAction, classifying_statements, policing_statements
+from raftchaos.faults.threads import run_blocking
 from raftchaos.model.faults.network_bandwidth import FAULT, NetworkBandwidthParameters
 
-_INCOMING_BURST: Final = 65_536
+_INCOMING_BURST_BYTES: Final = 65_536
 """The kernel coalesces incoming segments and drops them as one packet, so the burst must hold such a packet."""
 
 
-class NetworkBandwidth(QueueFault[NetworkBandwidthParameters]):
+class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
     """A fault that queues outgoing packets and drops incoming packets above a rate."""
 
-    part = queues.LIMIT
+    qdisc_part = queues.LIMIT
 
     def direction(self, parameters: NetworkBandwidthParameters) -> str:
         """Return the configured direction."""
         return parameters.direction
 
-    def deed(self, parameters: NetworkBandwidthParameters) -> Deed:
+    def packet_action(self, parameters: NetworkBandwidthParameters) -> PacketAction:
         """Limit both directions to the same rate."""
-        return Deed(
-            policing(_rate(parameters), _INCOMING_BURST), classifying(queues.classes_of(self._handle, self.part))
+        return PacketAction(
+            policing_statements(_bytes_per_second(parameters), _INCOMING_BURST_BYTES),
+            classifying_statements(queues.class_transitions(self._handle, self.qdisc_part)),
         )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Revert the limit. Packets count as touched only if the limit delayed or dropped at least one."""
-        injection = self._uses.get((key, target))
-        if injection is not None and injection.queued and injection.on:
-            injection.counted["held_up"] = injection.counted.get("held_up", 0) + await blocking(
-                self._held_up, injection.spot
+        injection = self._injections.get((key, target))
+        if injection is not None and injection.uses_qdisc and injection.may_be_active:
+            injection.effect["held_up"] = injection.effect.get("held_up", 0) + await run_blocking(
+                self._count_overlimits, injection.location
             )
         effect = await super().revert(key, target)
         return effect if effect.get("held_up") or effect.get("dropped") else {**effect, "touched": 0}
 
-    def _held_up(self, location: Spot) -> int:
+    def _count_overlimits(self, location: TargetLocation) -> int:
         try:
-            return queues.held_up(location.place, location.interface, self._handle)
-        except (CommandFailed, PlaceGone):
+            return queues.count_overlimits(location.namespace, location.interface, self._handle)
+        except (CommandError, NamespaceGoneError):
             return 0
 
-    def put(self, namespace: Place, interface: str, parameters: NetworkBandwidthParameters) -> None:
+    def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkBandwidthParameters) -> None:
         """Add the rate-limited class."""
-        queues.limit(namespace, interface, self._handle, _rate(parameters), self._host.inherited)
+        queues.add_limit(namespace, interface, self._handle, _bytes_per_second(parameters), self._host.inherited_fds)
 
 
-def _rate(parameters: NetworkBandwidthParameters) -> int:
+def _bytes_per_second(parameters: NetworkBandwidthParameters) -> int:
     return round(parameters.kilobytes_per_second * 1000)
 
 

@@ -1,4 +1,4 @@
-"""The `network_delay` fault, which delays outgoing packets.
+"""The `netem_parameters` fault, which delays outgoing packets.
 
 Its parameters are defined in `raftchaos.model.faults.network_delay`.
 """
@@ -7,31 +7,31 @@ from __future__ import annotations
 
 from raftchaos.faults.base import Host
 from raftchaos.faults.network import queues
-from raftchaos.faults.network.places import Place
-from raftchaos.faults.network.queue_fault import QueueFault
-from raftchaos.faults.network.rules import Deed, classifying
+from raftchaos.faults.network.places import NetNamespace
+from raftchaos.faults.network.queue_fault import TcFault
+from raftchaos.faults.network.rules import PacketAction, classifying_statements
 from raftchaos.model.faults.network_delay import FAULT, NetworkDelayParameters
 
 
-class NetworkDelay(QueueFault[NetworkDelayParameters]):
+class NetworkDelay(TcFault[NetworkDelayParameters]):
     """A fault that sends outgoing packets through netem."""
 
-    part = queues.DELAY
+    qdisc_part = queues.DELAY
 
     def direction(self, parameters: NetworkDelayParameters) -> str:
         """Return "outgoing", because the kernel can delay only the packets that it sends."""
         return "outgoing"
 
-    def deed(self, parameters: NetworkDelayParameters) -> Deed:
+    def packet_action(self, parameters: NetworkDelayParameters) -> PacketAction:
         """Assign the packets to the delayed class."""
-        return Deed(outgoing=classifying(queues.classes_of(self._handle, self.part)))
+        return PacketAction(outgoing=classifying_statements(queues.class_transitions(self._handle, self.qdisc_part)))
 
-    def put(self, namespace: Place, interface: str, parameters: NetworkDelayParameters) -> None:
+    def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkDelayParameters) -> None:
         """Add the delayed classes."""
-        queues.delay(namespace, interface, self._handle, netem(parameters), self._host.inherited)
+        queues.add_delay(namespace, interface, self._handle, netem_arguments(parameters), self._host.inherited_fds)
 
 
-def netem(parameters: NetworkDelayParameters) -> list[str]:
+def netem_arguments(parameters: NetworkDelayParameters) -> list[str]:
     """Convert the parameters into arguments for tc-netem(8)."""
     arguments = ["delay", f"{round(parameters.delay_ms * 1000)}us", f"{round(parameters.jitter_ms * 1000)}us"]
     for name, percent in (

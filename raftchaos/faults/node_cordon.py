@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.kubernetes.change import Change, ChangeFault
+from raftchaos.faults.kubernetes.change import PatchFault, ResourceChange
 from raftchaos.kubernetes import Kubernetes
 from raftchaos.model.faults.node_cordon import FAULT, NodeCordonParameters
 from raftchaos.model.parameters import Parameters
@@ -18,17 +18,21 @@ from raftchaos.model.parameters import Parameters
 P = TypeVar("P", bound=Parameters)
 
 
-class Cordon(ChangeFault[P]):
+class Cordon(PatchFault[P]):
     """Cordons the node on which this peer runs. The target is `node:<name>`."""
 
-    def find(self, server: Kubernetes, parameters: P, node: NodeContext) -> Iterator[tuple[str, Change]]:
+    def plan_changes(
+        self, server: Kubernetes, parameters: P, node: NodeContext
+    ) -> Iterator[tuple[str, ResourceChange]]:
         """Yield the change that cordons the node. Raises `Refused` if it is already cordoned."""
         name = self._host.kubernetes_node
         resource = server.get(f"/api/v1/nodes/{name}")
         if resource["spec"].get("unschedulable"):
             raise Refused(f"the node {name} is cordoned already", hint=f"kubectl uncordon {name}")
         pointer = "/spec/unschedulable"
-        change = Change(f"/api/v1/nodes/{name}", name, resource["metadata"]["uid"], {pointer: None}, {pointer: True})
+        change = ResourceChange(
+            f"/api/v1/nodes/{name}", name, resource["metadata"]["uid"], {pointer: None}, {pointer: True}
+        )
         yield f"node:{name}", change
 
 

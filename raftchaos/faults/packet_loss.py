@@ -6,11 +6,11 @@ Its parameters are defined in `raftchaos.model.faults.packet_loss`.
 from __future__ import annotations
 
 from raftchaos.faults.base import Host
-from raftchaos.faults.network.hosts_fault import HostsFault
-from raftchaos.faults.network.rules import dropping
+from raftchaos.faults.network.hosts_fault import PacketFilterFault
+from raftchaos.faults.network.rules import drop_action
 from raftchaos.model.faults.packet_loss import FAULT, PacketLossParameters
 
 
-def make(host: Host) -> HostsFault[PacketLossParameters]:
+def make(host: Host) -> PacketFilterFault[PacketLossParameters]:
     """Create the fault."""
-    return HostsFault(FAULT, PacketLossParameters, host, lambda parameters: dropping(parameters.percent))
+    return PacketFilterFault(FAULT, PacketLossParameters, host, lambda parameters: drop_action(parameters.percent))

@@ -6,11 +6,11 @@ Its parameters are defined in `raftchaos.model.faults.packet_reject`.
 from __future__ import annotations
 
 from raftchaos.faults.base import Host
-from raftchaos.faults.network.hosts_fault import HostsFault
-from raftchaos.faults.network.rules import rejecting
+from raftchaos.faults.network.hosts_fault import PacketFilterFault
+from raftchaos.faults.network.rules import reject_action
 from raftchaos.model.faults.packet_reject import FAULT, PacketRejectParameters
 
 
-def make(host: Host) -> HostsFault[PacketRejectParameters]:
+def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:
     """Create the fault."""
-    return HostsFault(FAULT, PacketRejectParameters, host, lambda parameters: rejecting(parameters.answer))
+    return PacketFilterFault(FAULT, PacketRejectParameters, host, lambda parameters: reject_action(parameters.answer))

@@ -6,11 +6,11 @@ Its parameters are defined in `raftchaos.model.faults.partition`.
 from __future__ import annotations
 
 from raftchaos.faults.base import Host
-from raftchaos.faults.network.hosts_fault import HostsFault
-from raftchaos.faults.network.rules import dropping
+from raftchaos.faults.network.hosts_fault import PacketFilterFault
+from raftchaos.faults.network.rules import drop_action
 from raftchaos.model.faults.partition import FAULT, PartitionParameters
 
 
-def make(host: Host) -> HostsFault[PartitionParameters]:
+def make(host: Host) -> PacketFilterFault[PartitionParameters]:
     """Create the fault."""
-    return HostsFault(FAULT, PartitionParameters, host, lambda parameters: dropping(100))
+    return PacketFilterFault(FAULT, PartitionParameters, host, lambda parameters: drop_action(100))

@@ -6,28 +6,28 @@ import asyncio
 import socket
 from dataclasses import dataclass, field
 
-from raftchaos.faults.network.places import Place
-from raftchaos.faults.pod_calls import Calls
-from raftchaos.model.pod_probes import PodProbe
+from raftchaos.faults.network.places import NetNamespace
+from raftchaos.faults.pod_calls import OutboundCalls
+from raftchaos.model.pod_probes import KubeletProbe
 
 
 @dataclass(slots=True)
 class PodPort:
     """A port of a pod, with the proxy that intercepts its connections while it has a fault."""
 
-    place: Place
+    netns: NetNamespace
     """The network namespace of the pod."""
     port: int
     listener: socket.socket | None = None
     users: int = 0
     """The number of faults on the port, including those that are waiting to begin."""
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while the proxy is opened or closed."""
-    spares: tuple[PodProbe, ...] = ()
+    exempt_probes: tuple[KubeletProbe, ...] = ()
     """The kubelet's probes that the latest experiment exempts from faults and that the proxy can recognize."""
-    blind: bool = False
+    has_tls_probes: bool = False
     """Whether there are further exempt probes, which use TLS and so cannot be recognized."""
-    calls: Calls | None = None
+    calls: OutboundCalls | None = None
     """Set if the port belongs to a remote host that the pod calls, rather than to the pod itself."""
-    turning: set[str] = field(default_factory=set)
+    redirecting_keys: set[str] = field(default_factory=set)
     """The keys of the faults whose nftables rules currently redirect connections to the proxy."""

@@ -28,42 +28,42 @@ from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults import pod_calls
 from raftchaos.faults.base import Host
 from raftchaos.faults.network import names, nftables, places, rules, undo, where
-from raftchaos.faults.network.connections import OF_PROXY
-from raftchaos.faults.network.parts import Parts, base
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
-from raftchaos.faults.network.putting import put_rules
-from raftchaos.faults.pod_calls import Calls
+from raftchaos.faults.network.connections import PROXY_SOCKET_MARK
+from raftchaos.faults.network.parts import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.putting import install_rules
+from raftchaos.faults.pod_calls import OutboundCalls
 from raftchaos.faults.pod_port_state import PodPort
-from raftchaos.faults.recent import Recent
-from raftchaos.faults.threads import blocking
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.recent import TargetCache
+from raftchaos.faults.threads import run_blocking
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.identity import pod_certificates
-from raftchaos.model.pod_probes import PodProbe
+from raftchaos.model.pod_probes import KubeletProbe
 from raftchaos.model.resolved import Pod
-from raftchaos.model.runs import ON_PROXY
+from raftchaos.model.runs import PROXY_TARGET_PREFIX
 
-_MANGLE: Final = -150
+_MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""
-_LAPSED: Final = "its rules in nftables have lapsed, or were deleted"
-_TRANSPARENT: Final = 19
+_RULES_LOST_REASON: Final = "its rules in nftables have lapsed, or were deleted"
+_IP_TRANSPARENT: Final = 19
 """From linux/in.h. TPROXY delivers connections only to sockets with this option."""
-_TRANSPARENT6: Final = 75
+_IPV6_TRANSPARENT: Final = 75
 """From linux/in6.h."""
 
 
 @dataclass(slots=True)
-class _Rule:
+class _RedirectRule:
     """The nftables rule that redirects connections for one injection."""
 
-    place: Place
-    step: Step
-    until: float = 0.0
+    netns: NetNamespace
+    undo_step: UndoStep
+    expires_at: float = 0.0
     """The expiry time that the kernel has, or 0 unless the rule is known to be installed."""
-    lapsed: bool = False
+    ended_early: bool = False
     """Whether the rule disappeared while its fault was active."""
 
 
-class PodPorts:
+class PodRedirector:
     """Manages the pod proxies and redirect rules of one fault type.
 
     A proxy is shared by the faults of all types through `Host.pod_ports`. An injection calls `acquire_proxy` and
@@ -72,10 +72,10 @@ class PodPorts:
 
     def __init__(self, host: Host, fault: str) -> None:
         self._host = host
-        self._fault = fault
-        self._table = rules.table_of(host.owner)
-        self._found: Recent[PodPort] = Recent()
-        self._rules: dict[tuple[str, str], _Rule] = {}
+        self._fault_type = fault
+        self._table = rules.table_name(host.owner)
+        self._resolved: TargetCache[PodPort] = TargetCache()
+        self._rules: dict[tuple[str, str], _RedirectRule] = {}
 
     def resolve(self, pods: Sequence[Pod], *, exempt_kubelet: bool = True) -> tuple[str, ...]:
         """Return a target `proxy:<pod>.<namespace>:<port>` for each port of the pods.
@@ -90,14 +90,14 @@ class PodPorts:
         targets = []
         for pod in pods:
             if not pod.ports:
-                raise Refused(f"the pod {pod} declares no port for the fault {self._fault}", hint="set `port`")
-            (netns,) = where.places_of(None, [pod])
+                raise Refused(f"the pod {pod} declares no port for the fault {self._fault_type}", hint="set `port`")
+            (netns,) = where.resolve_namespaces(None, [pod])
             for port in pod.ports:
-                targets.append(_target(pod, str(port)))
+                targets.append(_proxy_target(pod, str(port)))
                 probes = [probe for probe in pod.probes if exempt_kubelet and probe.port == port]
                 recognizable = tuple(probe for probe in probes if not probe.tls)
-                self._found[targets[-1]] = PodPort(
-                    netns, port, spares=recognizable, blind=len(recognizable) < len(probes)
+                self._resolved[targets[-1]] = PodPort(
+                    netns, port, exempt_probes=recognizable, has_tls_probes=len(recognizable) < len(probes)
                 )
         return tuple(sorted(targets))
 
@@ -116,121 +116,133 @@ class PodPorts:
         targets = []
         addresses = []
         with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
-            addresses = names.look_up_now([host])
+            addresses = names.resolve_names_blocking([host])
         for pod in pods:
-            (netns,) = where.places_of(None, [pod])
-            certificates = pod_certificates.read(pod_calls.volume_of(pod), host)
+            (netns,) = where.resolve_namespaces(None, [pod])
+            certificates = pod_certificates.read_from_volume(pod_calls.certificate_volume(pod), host)
             if terminate_tls and not certificates:
                 raise Refused(
-                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault} needs here",
+                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault_type} needs here",
                     hint=f"give it the init container `raftchaos proxy trust {host}` "
                     "(docs/how-to/payment-provider.md), or use a fault of connections, such as latency",
                 )
-            targets.append(_target(pod, f"{host}:{port}".removesuffix(":443")))
-            self._found[targets[-1]] = PodPort(netns, port, calls=Calls(host, addresses, certificates))
+            targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
+            self._resolved[targets[-1]] = PodPort(netns, port, calls=OutboundCalls(host, addresses, certificates))
         return tuple(sorted(targets))
 
-    def has(self, target: str) -> bool:
+    def is_pod_target(self, target: str) -> bool:
         """Return whether a target was resolved to a port or the calls of a pod."""
-        return target in self._found
+        return target in self._resolved
 
-    def spared(self, target: str) -> tuple[PodProbe, ...]:
+    def exempt_probes(self, target: str) -> tuple[KubeletProbe, ...]:
         """Return the kubelet's probes that faults on a target must not affect."""
-        return self._found[target].spares if self.has(target) else ()
+        return self._resolved[target].exempt_probes if self.is_pod_target(target) else ()
 
-    def foretell(self, target: str) -> str | None:
+    def dry_run(self, target: str) -> str | None:
         """Describe the side effects of a fault on a target, or return None if there are none."""
-        if self.has(target) and (calls := self._found[target].calls):
+        if self.is_pod_target(target) and (calls := self._resolved[target].calls):
             return f"closes idle connections to {calls.host} first, and all new ones to its port at the end"
-        if not (self.has(target) and self._found[target].blind):
+        if not (self.is_pod_target(target) and self._resolved[target].has_tls_probes):
             return None
-        return f"also hits the kubelet's probes at {target.removeprefix(ON_PROXY)}, as they are over TLS"
+        return f"also hits the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they are over TLS"
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that removes the redirect rule, and remember the rule for `start_redirect`."""
-        netns = self._found[target].place
-        name = rules.name_of(self._fault, key, target)
+        netns = self._resolved[target].netns
+        name = rules.injection_name(self._fault_type, key, target)
         step = {"do": "network.rules", "table": self._table, "name": name, "inode": netns.inode, "path": netns.path}
-        self._rules[key, target] = _Rule(netns, step)
-        if self._found[target].calls:
-            step |= {"do": "network.calls", "port": self._found[target].port, "folder": str(self._folder(target))}
+        self._rules[key, target] = _RedirectRule(netns, step)
+        if self._resolved[target].calls:
+            step |= {
+                "do": "network.calls",
+                "port": self._resolved[target].port,
+                "folder": str(self._certificate_directory(target)),
+            }
         return [step]
 
-    def _folder(self, target: str) -> Path:
+    def _certificate_directory(self, target: str) -> Path:
         return self._host.data_dir / "faults" / target
 
-    async def open(self, target: str) -> None:
+    async def acquire_proxy(self, target: str) -> None:
         """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
-        port = self._host.pod_ports.setdefault(target, self._found[target])
+        port = self._host.pod_ports.setdefault(target, self._resolved[target])
         port.users += 1
         try:
-            async with port.turn:
+            async with port.lock:
                 if port.listener is None:
-                    port.listener = await self._listen(target, port)
+                    port.listener = await self._start_proxy(target, port)
         except BaseException:
-            await self.close(target)
+            await self.release_proxy(target)
             raise
 
-    async def _listen(self, target: str, port: PodPort) -> socket.socket:
+    async def _start_proxy(self, target: str, port: PodPort) -> socket.socket:
         listeners: list[socket.socket] = []
         try:
             # The list lets us close the socket if this task is canceled.
-            await blocking(lambda: listeners.append(_listener(port.place)))
-            await self._host.proxy.add_proxy(await blocking(self._spec, target, port, listeners[0]), listeners[0])
+            await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
+            await self._host.proxy.add_proxy(
+                await run_blocking(self._proxy_spec, target, port, listeners[0]), listeners[0]
+            )
         except BaseException:
             for listener in listeners:
                 listener.close()
             raise
         return listeners[0]
 
-    def _spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
-        name = target.removeprefix(ON_PROXY)
+    def _proxy_spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
+        name = target.removeprefix(PROXY_TARGET_PREFIX)
         address = format_address(*listener.getsockname()[:2])
         if (calls := port.calls) is None:
             return ProxySpec(name, address, f"localhost:{port.port}", through=True)
         try:
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, OF_PROXY)
-            files = pod_certificates.keep(calls.files, calls.host, self._folder(target)) if calls.files else ("",) * 3
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROXY_SOCKET_MARK)
+            files = (
+                pod_certificates.copy_to_peer(calls.certificates, calls.host, self._certificate_directory(target))
+                if calls.certificates
+                else ("",) * 3
+            )
         except OSError as error:
             raise InjectionFailed(f"no proxy can intercept the calls of {name}: {error}") from None
-        scheme = HTTPS if calls.files else ""
+        scheme = HTTPS if calls.certificates else ""
         upstream = f"{scheme}{calls.host}:{port.port}"
-        return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.place.inode}:{port.port}")
+        return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.netns.inode}:{port.port}")
 
-    async def turn(self, key: str, target: str, lease_end: float) -> None:
+    async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
         """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
         port = self._host.pod_ports[target]
         rule = self._rules[key, target]
         assert port.listener is not None
-        parts = Parts(self._table, str(rule.step["name"]))
-        parts.live(rules.comment_of(key, self._fault), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME))
+        parts = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
+        parts.add_live_set(
+            rules.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+        )
         proxy_port = port.listener.getsockname()[1]
         if port.calls:
             pod_calls.add_rules(parts, port.port, proxy_port)
         else:
-            statement = (
-                f'meta nfproto @{parts.name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
-            )
-            parts.chain("turn", [statement], base("filter", "prerouting", _MANGLE))
-        existing = await pod_calls.older(port.place, port.port) if port.calls else []
-        (problem,) = await blocking(put_rules, [(port.place, parts.text())], self._host.inherited)
+            statement = f'meta nfproto @{parts.qualified_name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
+            parts.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
+        existing = await pod_calls.existing_connections(port.netns, port.port) if port.calls else []
+        (problem,) = await run_blocking(install_rules, [(port.netns, parts.render())], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
-        rule.until = lease_end
-        port.turning.add(key)
+        rule.expires_at = lease_end
+        port.redirecting_keys.add(key)
         # Closing them may take longer than an injection is allowed to.
-        if port.calls and port.calls.closing is None:
-            port.calls.closing = asyncio.create_task(pod_calls.close_older(port.place, port.port, port.calls, existing))
+        if port.calls and port.calls.closing_task is None:
+            port.calls.closing_task = asyncio.create_task(
+                pod_calls.close_existing(port.netns, port.port, port.calls, existing)
+            )
 
-    async def turn_back(self, key: str, target: str) -> None:
+    async def stop_redirect(self, key: str, target: str) -> None:
         """Stop redirecting new connections. Raises `RevertFailed`."""
         port = self._host.pod_ports[target]
         rule = self._rules[key, target]
-        rule.until = 0.0
-        port.turning.discard(key)
-        await blocking(undo.stop_turning if port.calls else undo.delete_use, rule.step)
+        rule.expires_at = 0.0
+        port.redirecting_keys.discard(key)
+        await run_blocking(undo.expire_rules if port.calls else undo.delete_injection, rule.undo_step)
 
-    async def finish(self, key: str, target: str) -> dict[str, int]:
+    async def finish_redirect(self, key: str, target: str) -> dict[str, int]:
         """Close the connections that depend on the NAT rules, delete those rules, and return the counters.
 
         Call this after `stop_redirect`, once the fault no longer holds back any data. Raises `RevertFailed`.
@@ -238,33 +250,35 @@ class PodPorts:
         port = self._host.pod_ports[target]
         counters = self.effects(target)
         if port.calls:
-            if not port.turning and port.calls.closing is not None:
-                port.calls.closing.cancel()
-                port.calls.closing = None
-            still_redirected = (other for other in self._host.pod_ports.values() if other.calls and other.turning)
-            if (port.place.inode, port.port) not in {(other.place.inode, other.port) for other in still_redirected}:
-                counters |= await pod_calls.close_turned(port.place, port.port)
-            await blocking(undo.delete_use, self._rules[key, target].step)
+            if not port.redirecting_keys and port.calls.closing_task is not None:
+                port.calls.closing_task.cancel()
+                port.calls.closing_task = None
+            still_redirected = (
+                other for other in self._host.pod_ports.values() if other.calls and other.redirecting_keys
+            )
+            if (port.netns.inode, port.port) not in {(other.netns.inode, other.port) for other in still_redirected}:
+                counters |= await pod_calls.close_redirected(port.netns, port.port)
+            await run_blocking(undo.delete_injection, self._rules[key, target].undo_step)
         return counters
 
     def effects(self, target: str) -> dict[str, int]:
         """Return the counters for the outbound connections that a pod had opened before the fault."""
         port = self._host.pod_ports.get(target)
-        return {name: count for name, count in port.calls.counts.items() if count} if port and port.calls else {}
+        return {name: count for name, count in port.calls.counters.items() if count} if port and port.calls else {}
 
-    async def close(self, target: str) -> None:
+    async def release_proxy(self, target: str) -> None:
         """Stop the target's proxy unless another fault uses it. Its connections continue. Raises `RaftchaosError`."""
         port = self._host.pod_ports.get(target)
         if port is None:
             return
         port.users -= 1
-        async with port.turn:
+        async with port.lock:
             if port.users == 0 and port.listener is not None:
-                await self._host.proxy.remove_proxy(target.removeprefix(ON_PROXY))
+                await self._host.proxy.remove_proxy(target.removeprefix(PROXY_TARGET_PREFIX))
                 port.listener.close()
                 port.listener = None
             if port.users == 0 and port.calls:
-                await blocking(partial(shutil.rmtree, self._folder(target), ignore_errors=True))
+                await run_blocking(partial(shutil.rmtree, self._certificate_directory(target), ignore_errors=True))
             if port.users == 0:  # Another fault may have acquired the proxy in the meantime.
                 self._host.pod_ports.pop(target, None)
 
@@ -277,41 +291,43 @@ class PodPorts:
         problem = None
         for rule in list(self._rules.values()):
             remaining = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
-            if rule.until and remaining > 0 and rules.to_renew(rule.until, lease_end):
-                renewal = partial(nftables.renew, self._table, [str(rule.step["name"])], remaining)
+            if rule.expires_at and remaining > 0 and rules.needs_renewal(rule.expires_at, lease_end):
+                renewal = partial(nftables.renew, self._table, [str(rule.undo_step["name"])], remaining)
                 try:
-                    with contextlib.suppress(PlaceGone):  # A pod that has exited needs no rule.
-                        rule.lapsed = bool(await blocking(places.inside, rule.place, renewal)) and rule.until > 0
-                except CommandFailed as error:
+                    with contextlib.suppress(NamespaceGoneError):  # A pod that has exited needs no rule.
+                        rule.ended_early = (
+                            bool(await run_blocking(places.call_in, rule.netns, renewal)) and rule.expires_at > 0
+                        )
+                except CommandError as error:
                     problem = str(error)
                     continue
-                if rule.until:
-                    rule.until = lease_end
+                if rule.expires_at:
+                    rule.expires_at = lease_end
         if problem is not None:
             raise InjectionFailed(f"the lease of the rules cannot be extended: {problem}")
 
-    def lost(self) -> dict[tuple[str, str], str]:
+    def ended_early(self) -> dict[tuple[str, str], str]:
         """Return the injections whose rules have disappeared, each with the reason."""
-        return {injection_id: _LAPSED for injection_id, rule in self._rules.items() if rule.lapsed}
+        return {injection_id: _RULES_LOST_REASON for injection_id, rule in self._rules.items() if rule.ended_early}
 
     def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""
         self._rules.pop((key, target), None)
 
 
-def _target(pod: Pod, port: str) -> str:
+def _proxy_target(pod: Pod, port: str) -> str:
     """Return the target for a pod's port, shortened with a digest if it is too long for a proxy's name.
 
     The digest prevents a user from naming a pod so that its faults land on the proxy of another pod.
     """
     name = f"{pod.name}.{pod.namespace}:{port}"
-    if len(name) > limits.PROXY_NAME:
+    if len(name) > limits.MAX_PROXY_NAME_LENGTH:
         digest = hashlib.sha256(name.encode()).hexdigest()[:16]
-        name = f"{digest}.{name[len(digest) + 1 - limits.PROXY_NAME :]}"
-    return ON_PROXY + name
+        name = f"{digest}.{name[len(digest) + 1 - limits.MAX_PROXY_NAME_LENGTH :]}"
+    return PROXY_TARGET_PREFIX + name
 
 
-def _listener(netns: Place) -> socket.socket:
+def _listen_in_pod(netns: NetNamespace) -> socket.socket:
     """Return a transparent listening socket in a pod's network namespace.
 
     Raises:
@@ -319,21 +335,21 @@ def _listener(netns: Place) -> socket.socket:
         InjectionFailed: If the socket cannot be created.
     """
     try:
-        return places.inside(netns, _listening)
-    except PlaceGone as error:
+        return places.call_in(netns, _create_transparent_listener)
+    except NamespaceGoneError as error:
         raise NotFound(str(error)) from None
-    except (CommandFailed, OSError) as error:
+    except (CommandError, OSError) as error:
         raise InjectionFailed(f"no proxy can listen in the pod: {error}") from None
 
 
-def _listening() -> socket.socket:
+def _create_transparent_listener() -> socket.socket:
     family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
-        sock.setsockopt(socket.SOL_IP, _TRANSPARENT, 1)
+        sock.setsockopt(socket.SOL_IP, _IP_TRANSPARENT, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-            sock.setsockopt(socket.IPPROTO_IPV6, _TRANSPARENT6, 1)
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_TRANSPARENT, 1)
         sock.bind(("", 0))
         sock.listen(limits.PROXY_BACKLOG)
         sock.setblocking(False)

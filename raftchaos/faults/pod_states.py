@@ -14,87 +14,87 @@ from typing import Final
 
 from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, RaftchaosError
-from raftchaos.faults.uses import Use
-from raftchaos.kubernetes import GONE, Kubernetes, server_of_pod
+from raftchaos.faults.uses import Injection
+from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, in_cluster_url
 from raftchaos.model.resolved import Pod
-from raftchaos.model.runs import NOT_READY, RESTARTS
-from raftchaos.subprocesses.apart import Apart
+from raftchaos.model.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
+from raftchaos.subprocesses.apart import DedicatedThread
 
-_LOOK: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 
 log = logging.getLogger(__name__)
 
-State = tuple[bool, int]
+PodHealth = tuple[bool, int]
 """Whether a pod is ready, and the total restart count of its containers."""
 
 
 @dataclass(slots=True)
-class _Seen:
+class _PodHistory:
     """The observations of one pod during one run."""
 
     pod: Pod
-    at: float
+    polled_at: float
     """The time of the last poll."""
-    known: int | None = None
+    last_restart_count: int | None = None
     """The restart count at the last poll, or None before the first."""
-    away: float = 0.0
+    not_ready_seconds: float = 0.0
     """The total time for which the pod was not ready, up to the last poll."""
     restarts: int = 0
 
-    def look(self, health: State, now: float) -> None:
+    def update(self, health: PodHealth, now: float) -> None:
         """Record the result of a poll."""
         ready, restarts = health
         if not ready:
-            self.away += now - self.at
-        if self.known is not None:
-            self.restarts += max(0, restarts - self.known)
-        self.at = now
-        self.known = restarts
+            self.not_ready_seconds += now - self.polled_at
+        if self.last_restart_count is not None:
+            self.restarts += max(0, restarts - self.last_restart_count)
+        self.polled_at = now
+        self.last_restart_count = restarts
 
 
 @dataclass(slots=True)
-class PodStates:
+class PodWatcher:
     """Watches the pods of all runs on this node."""
 
     clock: Clock
-    _runs: dict[str, list[_Seen]] = field(default_factory=dict)
+    _runs: dict[str, list[_PodHistory]] = field(default_factory=dict)
 
-    def begin(self, run: str, injections: Sequence[Use], pods: Sequence[Pod]) -> None:
+    def begin(self, run: str, injections: Sequence[Injection], pods: Sequence[Pod]) -> None:
         """Start watching the pods of a run, unless its faults terminate them on purpose."""
         if pods and not any(
             injection.fault.kind == "oneShot" or injection.fault.ends_targets for injection in injections
         ):
-            self._runs[run] = [_Seen(pod, self.clock.boot()) for pod in pods]
+            self._runs[run] = [_PodHistory(pod, self.clock.boot()) for pod in pods]
 
     def end(self, run: str) -> dict[str, int]:
         """Stop watching the pods of a run, and return the effect counters that are not zero."""
         histories = self._runs.pop(run, ())
         counts = {
-            NOT_READY: round(1000 * sum(history.away for history in histories)),
-            RESTARTS: sum(history.restarts for history in histories),
+            NOT_READY_MS_COUNTER: round(1000 * sum(history.not_ready_seconds for history in histories)),
+            RESTARTS_COUNTER: sum(history.restarts for history in histories),
         }
         return {name: count for name, count in counts.items() if count}
 
     async def watch(self, has_injections: asyncio.Event) -> None:
         """Poll the pods while `has_injections` is set, until canceled."""
-        thread = Apart("the pod status check")
+        thread = DedicatedThread("the pod status check")
         while await has_injections.wait():
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_POLL_SECONDS)
             for history in [watched for histories in self._runs.values() for watched in histories]:
                 try:
-                    health = await thread.run(state_of, history.pod)
+                    health = await thread.run(fetch_pod_health, history.pod)
                 except (RaftchaosError, OSError) as error:
                     log.debug("cannot read the status of the pod %s: %s", history.pod, error)
                 else:
-                    history.look(health, self.clock.boot())
+                    history.update(health, self.clock.boot())
 
 
-def state_of(pod: Pod) -> State:
+def fetch_pod_health(pod: Pod) -> PodHealth:
     """Fetch the health of a pod. A deleted pod is not ready. Raises `ApiServerFailed`."""
     try:
-        resource = Kubernetes(server_of_pod()).get(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
+        resource = Kubernetes(in_cluster_url()).get(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
     except ApiServerFailed as error:
-        if error.status != GONE:
+        if error.status != HTTP_NOT_FOUND:
             raise
         return False, 0
     status: Mapping[str, list[dict[str, object]]] = resource["status"]

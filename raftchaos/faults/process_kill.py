@@ -12,31 +12,31 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.core.answers import listing
+from raftchaos.core.answers import join_names
 from raftchaos.errors import InjectionFailed, NotFound
-from raftchaos.faults.base import CatalogueFault, Host, NodeContext, check_found
+from raftchaos.faults.base import CatalogueFault, Host, NodeContext, check_discovered_target
 from raftchaos.faults.processes import selecting, signals
-from raftchaos.faults.processes.lineup import Lineup
-from raftchaos.faults.processes.proc import Handle, Process, process
-from raftchaos.faults.recent import Recent
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.processes.lineup import ProcessSnapshot
+from raftchaos.faults.processes.proc import ProcessHandle, ProcessStatus, read_process
+from raftchaos.faults.recent import TargetCache
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.model.faults.process_kill import FAULT, ProcessKillParameters
 from raftchaos.model.resolved import Pod
 
-ONE: Final = "process"
+PID_TARGET: Final = "process"
 """The kind of a `process:<pid>` target, which stands for exactly one process."""
-MANY: Final = "processes"
+SELECTION_TARGET: Final = "processes"
 """The kind of a `processes:<selection>` target, which stands for whatever matches at the moment.
 
 It is used when a process is killed repeatedly and returns with a new PID, and when victims are drawn at random.
 """
 
 
-class _Found(NamedTuple):
+class _ResolvedTarget(NamedTuple):
     """The pods and processes to which a target was resolved."""
 
     pods: tuple[Pod, ...]
-    before: Lineup
+    snapshot: ProcessSnapshot
 
 
 class ProcessKill(CatalogueFault[ProcessKillParameters]):
@@ -44,36 +44,40 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, ProcessKillParameters, host)
-        self._starts: dict[tuple[str, str], int] = {}
-        self._beats: dict[str, int] = {}
-        self._signalled: dict[tuple[str, str], tuple[int, int]] = {}
-        self._found: Recent[_Found] = Recent()
-        self._hit: dict[str, tuple[ProcessKillParameters, _Found, set[int]]] = {}
+        self._start_ticks: dict[tuple[str, str], int] = {}
+        self._repetitions: dict[str, int] = {}
+        self._signal_counts: dict[tuple[str, str], tuple[int, int]] = {}
+        self._resolved: TargetCache[_ResolvedTarget] = TargetCache()
+        self._affected: dict[str, tuple[ProcessKillParameters, _ResolvedTarget, set[int]]] = {}
         """The parameters, the resolved target and the PIDs that received the signal, by injection key."""
 
     def resolve(self, parameters: ProcessKillParameters, node: NodeContext) -> tuple[str, ...]:
         """Return one target per process, or a single target if the selection is evaluated anew each time."""
-        snapshot = Lineup.of(self._find(parameters, node.pods))
-        targets = [selecting.target(ONE, str(proc.pid)) for proc in snapshot.processes]
+        snapshot = ProcessSnapshot.capture(self._select(parameters, node.pods))
+        targets = [selecting.make_target_name(PID_TARGET, str(proc.pid)) for proc in snapshot.processes]
         if parameters.every is not None or parameters.count is not None:
-            targets = [selecting.target(MANY, ",".join([*(f"pod={pod}" for pod in node.pods), parameters.text()]))]
+            targets = [
+                selecting.make_target_name(
+                    SELECTION_TARGET, ",".join([*(f"pod={pod}" for pod in node.pods), parameters.label()])
+                )
+            ]
         for target in targets:
-            self._found[target] = _Found(node.pods, snapshot)
+            self._resolved[target] = _ResolvedTarget(node.pods, snapshot)
         return tuple(sorted(targets))
 
-    def foretell(self, parameters: ProcessKillParameters, target: str) -> str:
+    def dry_run(self, parameters: ProcessKillParameters, target: str) -> str:
         """Name the processes that would be signaled, since a pattern may match more than intended."""
-        if target.startswith(f"{ONE}:"):
-            return f"sends {parameters.signal} to {selecting.named(target)}"
-        names = [str(proc) for proc in self._find(parameters, self._found[target].pods)]
+        if target.startswith(f"{PID_TARGET}:"):
+            return f"sends {parameters.signal} to {selecting.describe_process_target(target)}"
+        names = [str(proc) for proc in self._select(parameters, self._resolved[target].pods)]
         count_prefix = "" if parameters.count is None or parameters.count >= len(names) else f"{parameters.count} of "
-        return f"sends {parameters.signal} to {count_prefix}{listing(names)}"
+        return f"sends {parameters.signal} to {count_prefix}{join_names(names)}"
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return no steps, but record the process's start time so that a reused PID is never signaled."""
         kind, _, pid = target.partition(":")
-        proc = process(int(pid)) if kind == ONE else None
-        self._starts[key, target] = 0 if proc is None else proc.start
+        proc = read_process(int(pid)) if kind == PID_TARGET else None
+        self._start_ticks[key, target] = 0 if proc is None else proc.start_ticks
         return []
 
     async def inject(
@@ -81,47 +85,52 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
     ) -> None:
         """Send the signal. A process that has exited or ignores the signal does not count as touched."""
         signal_number = signal.Signals[parameters.signal]
-        victims = await asyncio.to_thread(self._victims, key, target, parameters, seed)
-        if target.startswith(f"{MANY}:"):
+        victims = await asyncio.to_thread(self._choose_victims, key, target, parameters, seed)
+        if target.startswith(f"{SELECTION_TARGET}:"):
             # The selection may match other processes than when it was authorized.
             for proc in victims:
-                await check_found(f"{ONE}:{proc.pid}", parameters)
-        deliveries = await asyncio.gather(*(_send(proc, signal_number) for proc in victims))
-        self._signalled[key, target] = (deliveries.count(True), deliveries.count(False))
+                await check_discovered_target(f"{PID_TARGET}:{proc.pid}", parameters)
+        deliveries = await asyncio.gather(*(_signal_process(proc, signal_number) for proc in victims))
+        self._signal_counts[key, target] = (deliveries.count(True), deliveries.count(False))
         if True in deliveries:
-            affected_pids = self._hit.setdefault(key, (parameters, self._found[target], set()))[2]
+            affected_pids = self._affected.setdefault(key, (parameters, self._resolved[target], set()))[2]
             affected_pids.update(
                 proc.pid for proc, was_delivered in zip(victims, deliveries, strict=True) if was_delivered
             )
 
-    async def away(self, key: str) -> bool:
+    async def has_targets_down(self, key: str) -> bool:
         """Return whether a signaled process has exited or is exiting, and has not been replaced yet."""
-        if key not in self._hit:
+        if key not in self._affected:
             return False
-        parameters, (pods, snapshot), affected_pids = self._hit[key]
+        parameters, (pods, snapshot), affected_pids = self._affected[key]
         reselect = partial(selecting.select, parameters, self._host.own_pids(), pods)
         return await asyncio.to_thread(
-            snapshot.is_away, affected_pids, reselect, terminating=parameters.signal in ("SIGTERM", "SIGINT")
+            snapshot.is_awaiting_replacement,
+            affected_pids,
+            reselect,
+            terminating=parameters.signal in ("SIGTERM", "SIGINT"),
         )
 
-    def _victims(self, key: str, target: str, parameters: ProcessKillParameters, seed: int) -> Sequence[Process]:
-        if target.startswith(f"{ONE}:"):
-            proc = process(int(target.partition(":")[2]))
-            return [proc] if proc is not None and proc.start == self._starts.get((key, target)) else []
-        repetition = self._beats[key] = self._beats.get(key, 0) + 1
+    def _choose_victims(
+        self, key: str, target: str, parameters: ProcessKillParameters, seed: int
+    ) -> Sequence[ProcessStatus]:
+        if target.startswith(f"{PID_TARGET}:"):
+            proc = read_process(int(target.partition(":")[2]))
+            return [proc] if proc is not None and proc.start_ticks == self._start_ticks.get((key, target)) else []
+        repetition = self._repetitions[key] = self._repetitions.get(key, 0) + 1
         try:
-            candidates = self._find(parameters, self._found[target].pods)
+            candidates = self._select(parameters, self._resolved[target].pods)
         except NotFound:  # The process is being restarted. The next repetition will find it.
             return []
         count = len(candidates) if parameters.count is None else min(parameters.count, len(candidates))
         return random.Random(f"{seed}/{repetition}").sample(candidates, count)
 
-    def _find(self, parameters: ProcessKillParameters, pods: Sequence[Pod]) -> list[Process]:
-        return selecting.permitted(selecting.select(parameters, self._host.own_pids(), pods))
+    def _select(self, parameters: ProcessKillParameters, pods: Sequence[Pod]) -> list[ProcessStatus]:
+        return selecting.check_signal_permission(selecting.select(parameters, self._host.own_pids(), pods))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Return how many processes received the signal and how many did not. Nothing is reverted."""
-        count, ignored = self._signalled.get((key, target), (0, 0))
+        count, ignored = self._signal_counts.get((key, target), (0, 0))
         return {"signalled": count, "touched": count, **({"ignored": ignored} if ignored else {})}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
@@ -130,16 +139,16 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""
-        self._starts.pop((key, target), None)
-        self._signalled.pop((key, target), None)
-        self._beats.pop(key, None)
-        self._hit.pop(key, None)
+        self._start_ticks.pop((key, target), None)
+        self._signal_counts.pop((key, target), None)
+        self._repetitions.pop(key, None)
+        self._affected.pop(key, None)
 
 
-async def _send(victim: Process, signal_number: int) -> bool | None:
-    with Handle(victim.pid, victim.start) as handle:
+async def _signal_process(victim: ProcessStatus, signal_number: int) -> bool | None:
+    with ProcessHandle(victim.pid, victim.start_ticks) as handle:
         try:
-            return await signals.send(handle, signal_number)
+            return await signals.send_and_confirm(handle, signal_number)
         except PermissionError:
             raise InjectionFailed(
                 f"process {victim} may not be signalled: the peer lacks the capability CAP_KILL",

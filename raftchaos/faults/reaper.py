@@ -26,55 +26,55 @@ from typing import Any, Final
 from raftchaos import limits, logs
 from raftchaos.clock import Backoff
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.reaper_journal import LOCK_POLL, PATIENCE, ReaperJournal
-from raftchaos.faults.reaper_socket import Answer, ControlSocket
+from raftchaos.faults.reaper_journal import DISK_TIMEOUT_SECONDS, LOCK_POLL_SECONDS, ReaperJournal
+from raftchaos.faults.reaper_socket import ControlSocket, ReaperMessage
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undo_records import UndoRecord
-from raftchaos.faults.undoer import Undoer
-from raftchaos.faults.watching import Watched, start_of
+from raftchaos.faults.undoer import Reverter
+from raftchaos.faults.watching import WatchedProcess, process_start_time
 from raftchaos.files import open_lock
 
 log = logging.getLogger("raftchaos.reaper")
 
-ANOTHER_RUNS: Final = 75
-_LOCK_PATIENCE: Final = 1.0
+EXIT_ALREADY_RUNNING: Final = 75
+_REAPER_LOCK_TIMEOUT_SECONDS: Final = 1.0
 """This is longer than another process holds the reaper's lock to test whether a reaper is running."""
-_TICK: Final = 0.2
+_TICK_SECONDS: Final = 0.2
 """How often the lease is checked. The timeout of `select` stops during a system suspend, but the lease does not."""
-RETRIES: Final = (0.1, 1.0)
+RETRY_BACKOFF_SECONDS: Final = (0.1, 1.0)
 """The first and the longest delay before a failed revert is retried."""
-_REFUSED: Final = 30.0
+_MARK_RETRY_SECONDS: Final = 30.0
 """How long after the main process's death the reaper retries done marks that the disk rejects."""
-_APART: Final = 32
+_MAX_SLOW_REVERTS: Final = 32
 """The number of undo plans with steps that may hang that can run concurrently."""
 
 
 class Reaper:
     """The reaper's event loop. `lease_end` is in seconds of CLOCK_BOOTTIME, or 0.0 if there is no lease."""
 
-    def __init__(self, data_dir: Path, main: Watched, lease_end: float) -> None:
+    def __init__(self, data_dir: Path, main: WatchedProcess, lease_end: float) -> None:
         self._data_dir = data_dir
         self._main = main
         self._lease_end = lease_end
         self._journal = UndoJournal(data_dir)
-        self._disk = ThreadPoolExecutor(1, "disk")
-        self._undoer = Undoer(self._journal, "reaper", ThreadPoolExecutor(_APART, "undo"))
-        self._files = ReaperJournal(self._journal, self._undoer, self._disk)
+        self._disk_thread = ThreadPoolExecutor(1, "disk")
+        self._reverter = Reverter(self._journal, "reaper", ThreadPoolExecutor(_MAX_SLOW_REVERTS, "undo"))
+        self._journal_io = ReaperJournal(self._journal, self._reverter, self._disk_thread)
         self._selector = selectors.DefaultSelector()
         self._control: ControlSocket | None = None
-        self._settling: Future[ControlSocket] | None = None
-        self._deaf = ""
+        self._socket_setup: Future[ControlSocket] | None = None
+        self._socket_error = ""
         """The last error in creating the control socket, so that it is logged only once."""
-        self._lapsed = False
+        self._expiry_handled = False
         """Whether the reaper has acted on the expiry of the current lease."""
         self._overdue: set[str] = set()
         """The runs of expired leases that are not yet reverted, or not yet marked done."""
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
-        self._backoff = Backoff(*RETRIES)
-        self._killed = False
-        self._died_at = math.inf
-        self._leaving = False
+        self._backoff = Backoff(*RETRY_BACKOFF_SECONDS)
+        self._killed_main = False
+        self._main_died_at = math.inf
+        self._should_exit = False
         self._main_fd = main.fd
         if self._main_fd >= 0:
             self._selector.register(self._main_fd, selectors.EVENT_READ, lambda: None)
@@ -85,14 +85,14 @@ class Reaper:
         Args:
             write_pid_files: Records the identities of the reaper and the main process on disk.
         """
-        self._files.open_records()  # Read first, because a disk whose writes hang can often still be read.
+        self._journal_io.open_records()  # Read first, because a disk whose writes hang can often still be read.
         try:
             while True:
-                self._hear(write_pid_files)
-                self._look()
-                if self._leaving:
+                self._ensure_control_socket(write_pid_files)
+                self._check_once()
+                if self._should_exit:
                     return
-                for key, _ in self._selector.select(self._patience()):
+                for key, _ in self._selector.select(self._select_timeout()):
                     key.data()
         finally:
             if self._control is not None:
@@ -100,7 +100,7 @@ class Reaper:
             self._selector.close()
             self._journal.close()
 
-    def _hear(self, write_pid_files: Callable[[], None]) -> None:
+    def _ensure_control_socket(self, write_pid_files: Callable[[], None]) -> None:
         """Open the control socket once the disk allows it, without letting a hung disk block reverts."""
         if self._control is not None:
             return
@@ -109,22 +109,22 @@ class Reaper:
             write_pid_files()
             return ControlSocket(self._data_dir)
 
-        timeout = 0.0 if self._settling is not None else PATIENCE
-        if self._settling is None:
-            self._settling = self._disk.submit(create_socket)
+        timeout = 0.0 if self._socket_setup is not None else DISK_TIMEOUT_SECONDS
+        if self._socket_setup is None:
+            self._socket_setup = self._disk_thread.submit(create_socket)
         try:
-            self._control = self._settling.result(timeout)
+            self._control = self._socket_setup.result(timeout)
         except TimeoutError:
             return
         except OSError as error:
-            if str(error) != self._deaf:
+            if str(error) != self._socket_error:
                 log.error("the main process cannot reach its reaper: %s", error)
-            self._settling = None
-            self._deaf = str(error)
+            self._socket_setup = None
+            self._socket_error = str(error)
         else:
-            self._control.open(self._selector, self._take)
+            self._control.open(self._selector, self._handle_request)
 
-    def _look(self) -> None:
+    def _check_once(self) -> None:
         """Check the main process, the lease and the overdue runs, and revert whatever is due."""
         now = boot_clock()
         main_is_dead = not self._main.alive()
@@ -132,37 +132,37 @@ class Reaper:
             # The pidfd stays readable, and would wake the loop forever.
             self._selector.unregister(self._main_fd)
             self._main_fd = -1
-        open_records = self._files.open_records()
-        if main_is_dead or (now > self._lease_end and not self._lapsed):
+        open_records = self._journal_io.open_records()
+        if main_is_dead or (now > self._lease_end and not self._expiry_handled):
             if now >= self._retry_at:
                 self._reap(everything=True)
-                open_records = self._files.open_records()
+                open_records = self._journal_io.open_records()
         elif self._overdue and now >= self._retry_at:
-            self._reap(everything=self._lapsed)
-        elif self._lapsed and self._due(open_records):
+            self._reap(everything=self._expiry_handled)
+        elif self._expiry_handled and self._runs_to_revert(open_records):
             self._reap(everything=True)  # The main process opened a record before it noticed the expiry.
-        self._died_at = min(self._died_at, now) if main_is_dead else math.inf
-        if main_is_dead and not open_records and (not self._overdue or self._gives_up(now)):
+        self._main_died_at = min(self._main_died_at, now) if main_is_dead else math.inf
+        if main_is_dead and not open_records and (not self._overdue or self._should_abandon_marks(now)):
             # An unreadable journal may hold open records, so the reaper stays. A damaged one needs manual repair.
-            self._leaving = self._files.damaged or not self._files.problem
+            self._should_exit = self._journal_io.is_damaged or not self._journal_io.read_problem
 
-    def _gives_up(self, now: float) -> bool:
+    def _should_abandon_marks(self, now: float) -> bool:
         """Return whether everything is reverted, but the disk has rejected the done marks for too long.
 
         The next start then reverts those runs again. If the disk hangs instead of failing, the reaper keeps waiting.
         """
-        all_reverted = self._overdue <= self._undoer.off.keys()
-        return all_reverted and now > self._died_at + _REFUSED and not self._files.writing
+        all_reverted = self._overdue <= self._reverter.unmarked.keys()
+        return all_reverted and now > self._main_died_at + _MARK_RETRY_SECONDS and not self._journal_io.is_writing
 
-    def _patience(self) -> float:
+    def _select_timeout(self) -> float:
         now = boot_clock()
         if self._overdue:
-            return max(0.0, min(self._retry_at - now, _TICK))
-        if self._lapsed or self._lease_end <= now:
-            return _TICK
-        return min(self._lease_end - now + 0.001, _TICK)
+            return max(0.0, min(self._retry_at - now, _TICK_SECONDS))
+        if self._expiry_handled or self._lease_end <= now:
+            return _TICK_SECONDS
+        return min(self._lease_end - now + 0.001, _TICK_SECONDS)
 
-    def _due(self, records: Iterable[UndoRecord]) -> set[str]:
+    def _runs_to_revert(self, records: Iterable[UndoRecord]) -> set[str]:
         """Return the runs to revert when the lease expires: all except those held by a live main process."""
         holder = f"{self._main.pid} {self._main.start}" if self._main.alive() else None
         return {record.run for record in records if record.holder != holder}
@@ -172,25 +172,25 @@ class Reaper:
     def _reap(self, *, everything: bool) -> None:
         """Revert all runs that are due, or only the overdue ones, and then mark them done."""
         if not self._take_lock():
-            self._later({"": "the undo journal's lock is held"})
+            self._schedule_retry({"": "the undo journal's lock is held"})
             return
-        has_lock = self._journal.held
-        records = self._files.open_records()
-        due_runs = self._due(records) if everything else self._overdue
-        problems = self._undoer.undo([record for record in records if record.run in due_runs])
-        reverted = list(self._undoer.off)
+        has_lock = self._journal.is_locked
+        records = self._journal_io.open_records()
+        due_runs = self._runs_to_revert(records) if everything else self._overdue
+        problems = self._reverter.undo([record for record in records if record.run in due_runs])
+        reverted = list(self._reverter.unmarked)
         if has_lock:
-            problem = self._files.write_down()
+            problem = self._journal_io.mark_done()
         else:
             problem = "the main process was killed, but holds the undo journal until its disk responds"
-            self._undoer.doubt()
+            self._reverter.require_second_pass()
         if problem:
             problems |= dict.fromkeys(reverted, problem)
         if everything:
-            self._lapsed = True
-        self._later(problems)
+            self._expiry_handled = True
+        self._schedule_retry(problems)
 
-    def _later(self, problems: dict[str, str]) -> None:
+    def _schedule_retry(self, problems: dict[str, str]) -> None:
         """Log the problems if they have changed, and schedule another attempt for their runs."""
         if problems != self._problems:
             for run, problem in problems.items():
@@ -208,24 +208,24 @@ class Reaper:
         that is blocked on a disk keeps the lock but can do nothing more. Reverting then begins without the lock, and is
         repeated once the lock is free.
         """
-        if self._files.writing or self._journal.try_lock_for(limits.REAPER_LOCK_WAIT):
+        if self._journal_io.is_writing or self._journal.try_lock_for(limits.REAPER_LOCK_TIMEOUT):
             return True
         if self._main.alive() and not self._lease_end:
             return False  # The main process never had a lease, so another process holds the lock.
-        if not self._killed:
-            waited_seconds = limits.REAPER_LOCK_WAIT
+        if not self._killed_main:
+            waited_seconds = limits.REAPER_LOCK_TIMEOUT
             log.error(
                 "the undo journal's lock was held for %s s at the end of the lease: killing the main process",
                 waited_seconds,
             )
             self._main.kill()
-            self._killed = True
-            self._journal.try_lock_for(limits.REAPER_LOCK_WAIT)
+            self._killed_main = True
+            self._journal.try_lock_for(limits.REAPER_LOCK_TIMEOUT)
         return True
 
     # ---- messages
 
-    def _take(self, message: dict[str, Any]) -> Answer:
+    def _handle_request(self, message: dict[str, Any]) -> ReaperMessage:
         operation = message.get("do")
         if operation == "hello":
             return {
@@ -236,29 +236,29 @@ class Reaper:
                 "lease_end": self._lease_end,
             }
         if operation == "lease":
-            return self._take_lease(message.get("end"))
+            return self._handle_lease(message.get("end"))
         if operation == "stop":
-            if self._overdue or self._files.open_records():
+            if self._overdue or self._journal_io.open_records():
                 return {"ok": False, "error": "something is not reverted yet"}
-            self._leaving = True
+            self._should_exit = True
             return {"ok": True}
         if operation == "retire":
             if self._main.alive():
                 return {"ok": False, "error": f"its main process, {self._main.pid}, is still running"}
-            self._leaving = True
+            self._should_exit = True
             return {"ok": True}
         return {"ok": False, "error": f"found the request {operation!r}, expected hello, lease, stop or retire"}
 
-    def _take_lease(self, end: Any) -> Answer:
+    def _handle_lease(self, end: Any) -> ReaperMessage:
         if not isinstance(end, float | int):
             return {"ok": False, "error": f"found the end {end!r}, expected seconds"}
-        if boot_clock() > self._lease_end and not self._lapsed:
+        if boot_clock() > self._lease_end and not self._expiry_handled:
             self._reap(everything=True)  # Revert the faults of the expired lease before a new one begins.
-            if not self._lapsed:
+            if not self._expiry_handled:
                 return {"ok": False, "error": "the old lease could not be closed yet"}
         if end > self._lease_end:
             self._lease_end = float(end)
-            self._lapsed = boot_clock() > self._lease_end
+            self._expiry_handled = boot_clock() > self._lease_end
         return {"ok": True, "lease_end": self._lease_end}
 
 
@@ -270,7 +270,7 @@ def boot_clock() -> float:
 def take_reaper_lock(data_dir: Path) -> int | None:
     """Take the lock that admits one reaper, and return the descriptor that holds it, or None if it is taken."""
     fd = open_lock(data_dir / "undo" / "reaper.lock")
-    deadline = time.monotonic() + _LOCK_PATIENCE
+    deadline = time.monotonic() + _REAPER_LOCK_TIMEOUT_SECONDS
     while True:
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -279,10 +279,10 @@ def take_reaper_lock(data_dir: Path) -> int | None:
             if time.monotonic() >= deadline:
                 os.close(fd)
                 return None
-            time.sleep(LOCK_POLL)
+            time.sleep(LOCK_POLL_SECONDS)
 
 
-def read_process(path: Path) -> tuple[int, int]:
+def read_pid_file(path: Path) -> tuple[int, int]:
     """Return the PID and start time in a file, or (0, 0) if the file is missing or invalid."""
     try:
         pid, start = path.read_text().split()
@@ -291,7 +291,7 @@ def read_process(path: Path) -> tuple[int, int]:
         return 0, 0
 
 
-def _introduce(directory: Path, lock_fd: int, pid: int, start: int) -> None:
+def _write_pid_files(directory: Path, lock_fd: int, pid: int, start: int) -> None:
     """Record the reaper's identity for the main process, and the main process's for a later reaper.
 
     The data plane may start that later reaper. If the disk is full, it finds an earlier main process in the file, and
@@ -299,7 +299,7 @@ def _introduce(directory: Path, lock_fd: int, pid: int, start: int) -> None:
     """
     with contextlib.suppress(OSError):
         os.ftruncate(lock_fd, 0)
-        os.pwrite(lock_fd, b"%d %d\n" % (os.getpid(), start_of(os.getpid())), 0)
+        os.pwrite(lock_fd, b"%d %d\n" % (os.getpid(), process_start_time(os.getpid())), 0)
         fd = os.open(directory / "main.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         with open(fd, "w") as file:
             file.write(f"{pid} {start}\n")
@@ -321,14 +321,14 @@ def main(arguments: list[str] | None = None) -> int:
     logs.set_up_child("reaper")
     lock_fd = take_reaper_lock(options.data_dir)
     if lock_fd is None:
-        return ANOTHER_RUNS
-    pid, start = read_process(options.data_dir / "undo" / "main")
+        return EXIT_ALREADY_RUNNING
+    pid, start = read_pid_file(options.data_dir / "undo" / "main")
     if options.main_pid is not None:
         pid = options.main_pid
-        start = start_of(pid) if options.main_start is None else options.main_start
+        start = process_start_time(pid) if options.main_start is None else options.main_start
     try:
-        reaper = Reaper(options.data_dir, Watched(pid, start), options.lease_end)
-        reaper.run(lambda: _introduce(options.data_dir / "undo", lock_fd, pid, start))
+        reaper = Reaper(options.data_dir, WatchedProcess(pid, start), options.lease_end)
+        reaper.run(lambda: _write_pid_files(options.data_dir / "undo", lock_fd, pid, start))
     except RaftchaosError as error:
         log.error("%s", error)
         return error.spec.exit_code

@@ -6,31 +6,31 @@ import logging
 from concurrent.futures import Executor, Future
 from typing import Final
 
-from raftchaos.errors import DataCorrupt, MachineUnusable, RaftchaosError, UnsupportedFormat
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undo_records import UndoRecord
-from raftchaos.faults.undoer import Undoer
+from raftchaos.faults.undoer import Reverter
 
 log = logging.getLogger("raftchaos.reaper")
 
-LOCK_POLL: Final = 0.01
-PATIENCE: Final = 0.25
+LOCK_POLL_SECONDS: Final = 0.01
+DISK_TIMEOUT_SECONDS: Final = 0.25
 """After this time the disk counts as hung, and the reaper stops waiting for it until it has responded."""
 
 
 class ReaperJournal:
     """The reaper's access to the undo journal, with timeouts. `thread` must run one call at a time."""
 
-    def __init__(self, journal: UndoJournal, undoer: Undoer, thread: Executor) -> None:
+    def __init__(self, journal: UndoJournal, undoer: Reverter, thread: Executor) -> None:
         self._journal = journal
-        self._undoer = undoer
+        self._reverter = undoer
         self._thread = thread
-        self._known: list[UndoRecord] = []
+        self._cached_records: list[UndoRecord] = []
         self._reading: Future[list[UndoRecord]] | None = None
         self._writing: Future[None] | None = None
-        self.problem: str | None = None
+        self.read_problem: str | None = None
         """The reason why the last read failed, in which case the cached records are stale or missing."""
-        self.damaged = False
+        self.is_damaged = False
         """Whether the journal is corrupt or has an unsupported format, which needs manual repair."""
 
     def open_records(self) -> list[UndoRecord]:
@@ -40,31 +40,31 @@ class ReaperJournal:
         if self._reading is None:
             self._reading = self._thread.submit(self._journal.open_records)
         try:
-            self._known = self._reading.result(0.0 if was_pending else PATIENCE)
+            self._cached_records = self._reading.result(0.0 if was_pending else DISK_TIMEOUT_SECONDS)
         except TimeoutError:
             problem = "the disk of the undo journal is not responding"
         except RaftchaosError as error:
             problem = str(error)
             self._reading = None
-            self.damaged = isinstance(error, DataCorrupt | UnsupportedFormat)
+            self.is_damaged = isinstance(error, DataCorrupt | UnsupportedFormat)
         else:
             self._reading = None
-            self.damaged = False
+            self.is_damaged = False
             if was_pending:  # The result of an earlier request may be stale.
                 return self.open_records()
-        if problem and problem != self.problem:
-            log.error("%s; %d open records are known", problem, len(self._known))
-        self.problem = problem
-        return [record for record in self._known if record.run not in self._undoer.off]
+        if problem and problem != self.read_problem:
+            log.error("%s; %d open records are known", problem, len(self._cached_records))
+        self.read_problem = problem
+        return [record for record in self._cached_records if record.run not in self._reverter.unmarked]
 
     @property
-    def writing(self) -> bool:
+    def is_writing(self) -> bool:
         """Whether the thread is still writing. It holds the journal's lock until it has finished."""
         return self._writing is not None and not self._writing.done()
 
-    def write_down(self) -> str | None:
+    def mark_done(self) -> str | None:
         """Increment the epoch, mark the reverted runs done and release the lock. Returns the problem, or None."""
-        timeout = 0.0 if self.writing else PATIENCE
+        timeout = 0.0 if self.is_writing else DISK_TIMEOUT_SECONDS
         if self._writing is None or self._writing.done():
             self._writing = self._thread.submit(self._write)
         try:
@@ -76,9 +76,9 @@ class ReaperJournal:
         return None
 
     def _write(self) -> None:
-        if not (self._journal.held or self._journal.try_lock()):
-            raise MachineUnusable("another process holds the undo journal")
+        if not (self._journal.is_locked or self._journal.try_lock()):
+            raise HostEnvironmentError("another process holds the undo journal")
         try:
-            self._undoer.mark()
+            self._reverter.mark_done()
         finally:
             self._journal.unlock()

@@ -17,13 +17,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.files import socket_name
-from raftchaos.records.wire import Frames, decode, encode
+from raftchaos.files import short_socket_path
+from raftchaos.records.wire import FrameDecoder, decode, encode
 
-NAME: Final = "reaper.sock"
-_CLIENTS_MAX: Final = 16
+SOCKET_NAME: Final = "reaper.sock"
+_MAX_CLIENTS: Final = 16
 
-Answer = dict[str, Any]
+ReaperMessage = dict[str, Any]
 
 
 class ControlSocket:
@@ -31,17 +31,17 @@ class ControlSocket:
 
     def __init__(self, directory: Path) -> None:
         """Create the socket, which blocks for as long as the disk does. Raises `OSError`."""
-        self._path = directory / NAME
-        self._clients: dict[socket.socket, Frames] = {}
+        self._path = directory / SOCKET_NAME
+        self._clients: dict[socket.socket, FrameDecoder] = {}
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._path.unlink(missing_ok=True)  # We hold the reaper's lock, so an existing socket is stale.
-        with socket_name(self._path) as name:
+        with short_socket_path(self._path) as name:
             self._listener.bind(name)
         self._path.chmod(0o600)
-        self._listener.listen(_CLIENTS_MAX)
+        self._listener.listen(_MAX_CLIENTS)
         self._listener.setblocking(False)
 
-    def open(self, selector: selectors.BaseSelector, handle: Callable[[Answer], Answer]) -> None:
+    def open(self, selector: selectors.BaseSelector, handle: Callable[[ReaperMessage], ReaperMessage]) -> None:
         """Handle messages from now on, whenever `selector` is polled."""
         self._selector = selector
         self._handle = handle
@@ -50,7 +50,7 @@ class ControlSocket:
     def close(self) -> None:
         """Close all connections and remove the socket."""
         for client in list(self._clients):
-            self._drop(client)
+            self._disconnect(client)
         with contextlib.suppress(OSError):
             self._path.unlink()
         self._selector.unregister(self._listener)
@@ -59,11 +59,11 @@ class ControlSocket:
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             client, _ = self._listener.accept()
-            if len(self._clients) >= _CLIENTS_MAX:
+            if len(self._clients) >= _MAX_CLIENTS:
                 client.close()
                 return
             client.settimeout(0.1)
-            self._clients[client] = Frames()
+            self._clients[client] = FrameDecoder()
             self._selector.register(client, selectors.EVENT_READ, lambda: self._read(client))
 
     def _read(self, client: socket.socket) -> None:
@@ -71,16 +71,16 @@ class ControlSocket:
             data = client.recv(65536)
             frames = self._clients[client]
             if not data:
-                self._drop(client)
+                self._disconnect(client)
                 return
             frames.feed(data)
-            while (body := frames.take()) is not None:
+            while (body := frames.next_frame()) is not None:
                 message = decode(body)
                 client.sendall(encode({"id": message.get("id"), **self._handle(message)}))
         except (OSError, ValueError):
-            self._drop(client)
+            self._disconnect(client)
 
-    def _drop(self, client: socket.socket) -> None:
+    def _disconnect(self, client: socket.socket) -> None:
         if self._clients.pop(client, None) is not None:
             self._selector.unregister(client)
             client.close()

@@ -6,14 +6,14 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-_KEPT: Final = 1_000
+_MAX_ENTRIES: Final = 1_000
 
 
-class Recent(dict[str, T]):
+class TargetCache(dict[str, T]):
     """A dictionary by target that evicts its oldest entries, since a resolved target may never be injected."""
 
     def __setitem__(self, target: str, value: T) -> None:
         self.pop(target, None)
         super().__setitem__(target, value)
-        while len(self) > _KEPT:
+        while len(self) > _MAX_ENTRIES:
             del self[next(iter(self))]

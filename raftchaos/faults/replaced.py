@@ -11,35 +11,37 @@ from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.faults.processes import pods
-from raftchaos.faults.processes.proc import Process, first_of, process
-from raftchaos.faults.threads import blocking
-from raftchaos.faults.uses import Use
+from raftchaos.faults.processes.proc import ProcessStatus, oldest_pid, read_process
+from raftchaos.faults.threads import run_blocking
+from raftchaos.faults.uses import Injection
 from raftchaos.model.resolved import Pod, ResolvedStep
 from raftchaos.model.runs import RunId
 
-_PROCESS: Final = "process:"
+_PROCESS_TARGET_PREFIX: Final = "process:"
 
 
-class Followed(NamedTuple):
+class TrackedTargets(NamedTuple):
     """The targets of a run that moves on to their replacements when they exit."""
 
     step: ResolvedStep
     targets: frozenset[str]
     pods: Sequence[Pod]
     """The targeted pods."""
-    processes: Sequence[Process | None]
+    processes: Sequence[ProcessStatus | None]
     """The processes whose exit means that a target has ended. None stands for one that has already exited."""
 
-    def ended(self) -> bool:
+    def any_exited(self) -> bool:
         """Return whether any target has exited."""
-        return any(tracked is None or not tracked.still_runs() for tracked in self.processes)
+        return any(tracked is None or not tracked.is_still_running() for tracked in self.processes)
 
-    def left(self) -> bool:
+    def any_pod_left_node(self) -> bool:
         """Return whether a pod has left this node, in which case the leader chooses its replacement."""
-        return any(not pods.is_here(pod) for pod in self.pods)
+        return any(not pods.runs_on_this_node(pod) for pod in self.pods)
 
 
-def followed(run: str, step: ResolvedStep, injections: Sequence[Use], target_pods: Sequence[Pod]) -> Followed | None:
+def track_targets(
+    run: str, step: ResolvedStep, injections: Sequence[Injection], target_pods: Sequence[Pod]
+) -> TrackedTargets | None:
     """Return the targets to track during a run, or None if the run does not move to replacements.
 
     A fault that terminates its targets on purpose never moves.
@@ -50,17 +52,21 @@ def followed(run: str, step: ResolvedStep, injections: Sequence[Use], target_pod
         or any(injection.fault.ends_targets for injection in injections)
     ):
         return None
-    if RunId.parse(run).attempt > limits.REPLACEMENTS:
+    if RunId.parse(run).attempt > limits.MAX_RETARGETS:
         return None
     targets = frozenset(injection.target for injection in injections)
-    pids = [int(target.removeprefix(_PROCESS)) for target in targets if target.startswith(_PROCESS)]
+    pids = [
+        int(target.removeprefix(_PROCESS_TARGET_PREFIX))
+        for target in targets
+        if target.startswith(_PROCESS_TARGET_PREFIX)
+    ]
     for pod in target_pods:
         with contextlib.suppress(NotFound):
-            pids.append(first_of(pods.processes_of(pod)))
-    return Followed(step, targets, target_pods, [process(pid) for pid in pids])
+            pids.append(oldest_pid(pods.pod_pids(pod)))
+    return TrackedTargets(step, targets, target_pods, [read_process(pid) for pid in pids])
 
 
-class Replacements:
+class ReplacementMonitor:
     """Detects that the targets of active runs have been replaced."""
 
     def __init__(
@@ -73,28 +79,28 @@ class Replacements:
             end_run: Receives a run that has ended on this node, and the reason.
         """
         self._resolve = resolve
-        self._tell = end_run
-        self.runs: dict[str, Followed] = {}
+        self._end_run = end_run
+        self.runs: dict[str, TrackedTargets] = {}
 
     async def watch(self, has_injections: asyncio.Event) -> None:
         """Poll for replaced targets while `has_injections` is set, until canceled. A poll may be slow."""
         while await has_injections.wait():
-            await asyncio.sleep(limits.LOST_LOOK)
+            await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
             for run, targets in list(self.runs.items()):
                 # A revert may have begun during the check.
-                if await self._moved(targets) and run in self.runs:
-                    self._tell(run, reasons.REPLACED)
+                if await self._was_replaced(targets) and run in self.runs:
+                    self._end_run(run, reasons.REPLACED)
 
-    async def next_pod(self, run: str) -> bool:
+    async def awaits_replacement_pod(self, run: str) -> bool:
         """Return whether a run's pod has exited, so that the run moves on instead of failing with its fault."""
         targets = self.runs.get(run)
-        return targets is not None and bool(targets.pods) and await blocking(targets.ended)
+        return targets is not None and bool(targets.pods) and await run_blocking(targets.any_exited)
 
-    async def _moved(self, tracked: Followed) -> bool:
+    async def _was_replaced(self, tracked: TrackedTargets) -> bool:
         """Return whether a target has exited and the run should move to its replacement."""
-        if not await blocking(tracked.ended):
+        if not await run_blocking(tracked.any_exited):
             return False
-        if await blocking(tracked.left):
+        if await run_blocking(tracked.any_pod_left_node):
             return True
         try:
             current_targets = await self._resolve(tracked.step)

@@ -12,13 +12,13 @@ from raftchaos.model.parameters import Every, Pulse
 class Beat(NamedTuple):
     """A period during which a fault is active."""
 
-    wait: float
+    delay: float
     """Seconds from the end of the previous beat, or from the start of the run, to the start of this one."""
-    lasts: float
+    duration: float
     """Seconds for which the fault is active. This is 0 for a one-shot fault."""
 
 
-AT_ONCE = Beat(0.0, 0.0)
+IMMEDIATE_BEAT = Beat(0.0, 0.0)
 
 
 def beats(timing: Pulse | Every | None, seed: int) -> Iterator[Beat] | None:
@@ -40,7 +40,7 @@ def _pulse(pulse: Pulse) -> Iterator[Beat]:
 
 
 def _repetition(every: Every, rng: random.Random) -> Iterator[Beat]:
-    yield AT_ONCE
+    yield IMMEDIATE_BEAT
     while True:
         if every.mean_seconds is not None:
             yield Beat(rng.expovariate(1 / every.mean_seconds), 0.0)

@@ -10,26 +10,28 @@ from typing import Final
 
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.kubernetes.change import Change, ChangeFault, found_pod
-from raftchaos.kubernetes import Kubernetes, maker_of
+from raftchaos.faults.kubernetes.change import PatchFault, ResourceChange, fetch_pod
+from raftchaos.kubernetes import Kubernetes, controller_of
 from raftchaos.model.faults.scale import FAULT, ScaleParameters
 
-_SCALED: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "ReplicaSet": "replicasets"}
+_RESOURCE_BY_KIND: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "ReplicaSet": "replicasets"}
 
 
-class Scale(ChangeFault[ScaleParameters]):
+class ScaleFault(PatchFault[ScaleParameters]):
     """Scales the controllers of pods. A target is `<kind>:<namespace>/<name>`, such as `deployment:shop/cart`."""
 
-    def find(self, server: Kubernetes, parameters: ScaleParameters, node: NodeContext) -> Iterator[tuple[str, Change]]:
+    def plan_changes(
+        self, server: Kubernetes, parameters: ScaleParameters, node: NodeContext
+    ) -> Iterator[tuple[str, ResourceChange]]:
         """Yield a change of the replica count for the top-level controller of each pod."""
         for pod in node.pods:
-            kind, name = maker_of(found_pod(server, pod)["metadata"])
+            kind, name = controller_of(fetch_pod(server, pod)["metadata"])
             if kind == "ReplicaSet":
                 replica_set = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
-                kind, name = maker_of(replica_set) if maker_of(replica_set)[0] else (kind, name)
-            if kind not in _SCALED:
+                kind, name = controller_of(replica_set) if controller_of(replica_set)[0] else (kind, name)
+            if kind not in _RESOURCE_BY_KIND:
                 raise Refused(f"the pod {pod} was made by {kind or 'hand'}, which cannot be scaled")
-            path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_SCALED[kind]}/{name}/scale"
+            path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_RESOURCE_BY_KIND[kind]}/{name}/scale"
             scale = server.get(path)
             replicas = scale["spec"].get("replicas", 0)
             if replicas == parameters.replicas:
@@ -39,9 +41,12 @@ class Scale(ChangeFault[ScaleParameters]):
             # Kubernetes omits the field when the count is zero.
             before = {"/spec/replicas": replicas or None}
             after = {"/spec/replicas": parameters.replicas or None}
-            yield f"{kind.lower()}:{pod.namespace}/{name}", Change(path, name, scale["metadata"]["uid"], before, after)
+            yield (
+                f"{kind.lower()}:{pod.namespace}/{name}",
+                ResourceChange(path, name, scale["metadata"]["uid"], before, after),
+            )
 
 
-def make(host: Host) -> Scale:
+def make(host: Host) -> ScaleFault:
     """Create the fault."""
-    return Scale(FAULT, ScaleParameters, host)
+    return ScaleFault(FAULT, ScaleParameters, host)

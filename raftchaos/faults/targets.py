@@ -15,15 +15,15 @@ from raftchaos import limits
 from raftchaos.core.interfaces import ProxyControl
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.base import Fault, NodeContext
-from raftchaos.faults.defects import told_as
-from raftchaos.faults.proxy_fault import sealed
-from raftchaos.faults.uses import Look
+from raftchaos.faults.defects import wrap_unexpected_errors
+from raftchaos.faults.proxy_fault import find_tls_passthrough_proxies
+from raftchaos.faults.uses import TargetReporter
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import ResolvedStep
 
 T = TypeVar("T")
 
-Permission = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
+Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
 """Checks that a fault of a step may affect a target.
 
 It raises `Refused` if that is forbidden, and `ApiServerFailed` if the answer is currently unknown.
@@ -37,11 +37,11 @@ class DecodedFault(NamedTuple):
     parameters: Parameters
 
 
-class Targets:
+class TargetResolver:
     """Resolves targets on one node, in threads of its own so that a hung lookup cannot delay a revert."""
 
     def __init__(
-        self, node: str, proxy: ProxyControl, proxies: Callable[[], Iterable[str]], permission: Permission | None
+        self, node: str, proxy: ProxyControl, proxies: Callable[[], Iterable[str]], permission: Authorizer | None
     ) -> None:
         """Create a resolver.
 
@@ -51,52 +51,55 @@ class Targets:
         """
         self._node = node
         self._proxy = proxy
-        self._proxies = proxies
-        self._ask: Permission = permission or (lambda *_: None)
-        self._threads = ThreadPoolExecutor(limits.LOOKS, "looking")
+        self._proxy_names = proxies
+        self._authorize: Authorizer = permission or (lambda *_: None)
+        self._threads = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "looking")
 
-    async def look(self, step: ResolvedStep, faults: Sequence[DecodedFault], report: Look) -> list[tuple[str, ...]]:
+    async def resolve(
+        self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter
+    ) -> list[tuple[str, ...]]:
         """Resolve and authorize the targets of each fault of a step, and return what `report` makes of them.
 
         The work runs in a thread, because /proc, the kernel or a container runtime may be slow.
         """
-        passthrough_proxies = await sealed(self._proxy, [fault for fault, _ in faults])
+        passthrough_proxies = await find_tls_passthrough_proxies(self._proxy, [fault for fault, _ in faults])
         pods = step.pods_on(self._node)
         if step.pods and not pods:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
-        node = NodeContext(self._node, tuple(sorted(self._proxies())), step.disarm, passthrough_proxies, pods)
+        node = NodeContext(self._node, tuple(sorted(self._proxy_names())), step.disarm, passthrough_proxies, pods)
 
         def resolve_all() -> list[tuple[str, ...]]:
             return [
                 ()
-                if step.is_elsewhere(fault_spec, node.proxies)
-                else self._look_at(fault, parameters, node, step, report)
+                if step.is_left_to_other_nodes(fault_spec, node.proxies)
+                else self._resolve_fault(fault, parameters, node, step, report)
                 for (fault, parameters), fault_spec in zip(faults, step.faults, strict=True)
             ]
 
-        return await self._threaded(resolve_all, step)
+        return await self._run_in_thread(resolve_all, step)
 
-    def _look_at(
-        self, fault: Fault, parameters: Parameters, node: NodeContext, step: ResolvedStep, report: Look
+    def _resolve_fault(
+        self, fault: Fault, parameters: Parameters, node: NodeContext, step: ResolvedStep, report: TargetReporter
     ) -> tuple[str, ...]:
-        with told_as(Refused, fault.type):
+        with wrap_unexpected_errors(Refused, fault.type):
             targets = fault.resolve(parameters, node)
             for target in targets:
-                self._ask(target, parameters, node, step)
+                self._authorize(target, parameters, node, step)
             return report(fault, parameters, targets)
 
     async def check(self, step: ResolvedStep, target: str, parameters: Parameters) -> None:
         """Raise `RaftchaosError` unless the step may currently affect a target that is already known."""
         node = NodeContext(self._node, (), pods=step.pods_on(self._node))
-        await self._threaded(lambda: self._ask(target, parameters, node, step), step)
+        await self._run_in_thread(lambda: self._authorize(target, parameters, node, step), step)
 
-    async def _threaded(self, work: Callable[[], T], step: ResolvedStep) -> T:
+    async def _run_in_thread(self, work: Callable[[], T], step: ResolvedStep) -> T:
         try:
-            async with asyncio.timeout(limits.LOOK_TIMEOUT):
+            async with asyncio.timeout(limits.TARGET_LOOKUP_TIMEOUT):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)
         except TimeoutError:
             raise Refused(
-                f"looking for the targets of the step {step.name!r} takes longer than {limits.LOOK_TIMEOUT:g} s",
+                f"looking for the targets of the step {step.name!r} takes longer than "
+                f"{limits.TARGET_LOOKUP_TIMEOUT:g} s",
                 hint="check whether a file system or a container runtime of that node hangs",
             ) from None
 

@@ -24,30 +24,30 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import DataCorrupt, MachineUnusable
-from raftchaos.faults.undo_notes import UndoNotes
+from raftchaos.errors import DataCorrupt, HostEnvironmentError
+from raftchaos.faults.undo_notes import JournalMirror
 from raftchaos.faults.undo_records import (
     MAGIC,
     Effects,
-    Scan,
-    Step,
+    JournalContents,
     UndoRecord,
-    done_entry,
-    entries_of,
-    open_entry,
-    scan,
+    UndoStep,
+    encode_done_entry,
+    encode_open_entry,
+    encode_record,
+    parse_journal,
 )
-from raftchaos.files import open_lock, sync_folder, write_new
-from raftchaos.identity.private import check_writers
+from raftchaos.files import open_lock, sync_directory, write_synced
+from raftchaos.identity.private import check_directory_writers
 
-DONE_KEPT: Final = 200
+MAX_DONE_RECORDS: Final = 200
 """The number of done records that a compaction keeps, because their effects may not be reported yet."""
-_COMPACT_BYTES: Final = 256 * 1024
+_MIN_COMPACTION_BYTES: Final = 256 * 1024
 _EPOCH_DIGITS: Final = 20
-_POLL: Final = 0.01
+_LOCK_POLL_SECONDS: Final = 0.01
 
 
-class LockTimeout(TimeoutError):
+class LockTimeoutError(TimeoutError):
     """Another process holds the undo journal's lock."""
 
 
@@ -64,24 +64,24 @@ class UndoJournal:
 
     def __init__(self, data_dir: Path) -> None:
         self.directory = data_dir / "undo"
-        self._journal = self.directory / "journal"
-        self._path = os.fspath(self._journal)
-        self._epoch = self.directory / "epoch"
-        self._seen = Scan({}, 0)
-        self._seen_fd = -1
-        self._seen_inode = 0
+        self._journal_path = self.directory / "journal"
+        self._path = os.fspath(self._journal_path)
+        self._epoch_path = self.directory / "epoch"
+        self._contents = JournalContents({}, 0)
+        self._read_fd = -1
+        self._read_inode = 0
         """The inode of the file that was last read. That file stays open, so that the number is not reused."""
         self._epoch_fd = -1
-        self._compacted = 0
+        self._compacted_bytes = 0
         """The size of the file after the last compaction."""
         if data_dir.exists():
-            check_writers(data_dir)
+            check_directory_writers(data_dir)
         try:
             self._lock_fd = open_lock(self.directory / "lock")
         except OSError as error:
-            raise self._unusable("open", error) from error
-        self._held = False
-        self._notes = UndoNotes(data_dir)
+            raise self._io_error("open", error) from error
+        self._is_locked = False
+        self._mirror = JournalMirror(data_dir)
 
     # ---- the lock
 
@@ -91,19 +91,19 @@ class UndoJournal:
         return self._lock_fd
 
     @property
-    def held(self) -> bool:
+    def is_locked(self) -> bool:
         """Whether this process holds the lock."""
-        return self._held
+        return self._is_locked
 
     def try_lock(self) -> bool:
         """Take the lock if it is free, without waiting, and return whether that succeeded."""
-        if self._held:
+        if self._is_locked:
             raise RuntimeError("this process has the undo journal's lock already")
         try:
             fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             return False
-        self._held = True
+        self._is_locked = True
         return True
 
     def try_lock_for(self, timeout: float) -> bool:
@@ -112,19 +112,19 @@ class UndoJournal:
         while not self.try_lock():
             if time.monotonic() >= deadline:
                 return False
-            time.sleep(_POLL)
+            time.sleep(_LOCK_POLL_SECONDS)
         return True
 
     def unlock(self) -> None:
         """Release the lock."""
-        self._held = False
+        self._is_locked = False
         fcntl.flock(self._lock_fd, fcntl.LOCK_UN)
 
     @contextlib.contextmanager
     def lock(self, timeout: float) -> Iterator[None]:
         """Hold the lock within a `with` block. Raises `LockTimeoutError` after waiting `timeout` seconds."""
         if not self.try_lock_for(timeout):
-            raise LockTimeout(f"another process holds {self.directory / 'lock'}")
+            raise LockTimeoutError(f"another process holds {self.directory / 'lock'}")
         try:
             yield
         finally:
@@ -135,7 +135,7 @@ class UndoJournal:
         os.close(self._lock_fd)
         if self._epoch_fd >= 0:
             os.close(self._epoch_fd)
-        self._let_go()
+        self._close_reader()
 
     # ---- the epoch
 
@@ -144,24 +144,24 @@ class UndoJournal:
         """The number of times that another process reverted records which the main process considered open."""
         try:
             if self._epoch_fd < 0:  # The file is never replaced, so it can stay open.
-                self._epoch_fd = os.open(self._epoch, os.O_RDONLY | os.O_CLOEXEC)
+                self._epoch_fd = os.open(self._epoch_path, os.O_RDONLY | os.O_CLOEXEC)
             text = os.pread(self._epoch_fd, 100, 0)
         except FileNotFoundError:
             return 0
         except OSError as error:
-            raise self._unusable("read", error) from error
+            raise self._io_error("read", error) from error
         if not text.strip(b"\0"):
             return 0  # A power failure lost the first write, and also ended the main process.
         if len(text) != _EPOCH_DIGITS + 1 or not text[:-1].isdigit():
-            raise self._corrupt(self._epoch, "found no number in it")
+            raise self._corruption_error(self._epoch_path, "found no number in it")
         return int(text)
 
-    def raise_epoch(self) -> int:
+    def increment_epoch(self) -> int:
         """Increment the epoch and return its new value."""
-        self._need_lock()
+        self._require_lock()
         epoch = self.epoch + 1
         # The value is overwritten in place within one sector, which also works on a full disk.
-        fd = os.open(self._epoch, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        fd = os.open(self._epoch_path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(fd, b"%0*d\n" % (_EPOCH_DIGITS, epoch), 0)
         finally:
@@ -178,7 +178,7 @@ class UndoJournal:
         """Return the records that are not yet reverted, oldest first."""
         return list(self.scan().unfinished.values())
 
-    def record_open(self, run: str, kind: str, plan: Iterable[Step], holder: str = "") -> None:
+    def record_open(self, run: str, kind: str, plan: Iterable[UndoStep], holder: str = "") -> None:
         """Append the undo record of a run, and sync it to disk.
 
         Args:
@@ -191,25 +191,25 @@ class UndoJournal:
         record = UndoRecord(run, self.epoch, kind, tuple(plan), holder=holder)
         if run in self.records():
             raise ValueError(f"the run {run} is in the undo journal already")
-        self._append(open_entry(record), sync=not holder)
+        self._append(encode_open_entry(record), sync=not holder)
         if not holder:
-            self._notes.keep(record)
+            self._mirror.add(record)
 
     def recover(self, timeout: float) -> None:
         """Enable the mirror, and restore from it the open records of a journal that was deleted.
 
         This takes the lock itself, and raises `LockTimeoutError` after waiting `timeout` seconds.
         """
-        self._notes.begin()
-        if not self._notes.left():
+        self._mirror.enable()
+        if not self._mirror.open_records():
             return
         with self.lock(timeout):
             records = self.records()
-            for record in self._notes.left():
+            for record in self._mirror.open_records():
                 if record.run not in records:
                     self.record_open(record.run, record.kind, record.plan, record.holder)
                 elif records[record.run].done:
-                    self._notes.drop(record.run)
+                    self._mirror.remove(record.run)
 
     def mark_done(self, run: str, effects: Effects, by: str) -> bool:
         """Mark a run as done. Returns False if it was already marked or never opened."""
@@ -224,32 +224,34 @@ class UndoJournal:
         unfinished = self.scan().unfinished
         newly_done = {run: effects for run, effects in effects_by_run.items() if run in unfinished}
         if newly_done:
-            self._append(b"".join(done_entry(run, effects, by) for run, effects in newly_done.items()), sync=False)
+            self._append(
+                b"".join(encode_done_entry(run, effects, by) for run, effects in newly_done.items()), sync=False
+            )
             for run in newly_done:
-                self._notes.drop(run)
+                self._mirror.remove(run)
                 with contextlib.suppress(OSError):
-                    self._past(run).unlink()
+                    self._past_effects_path(run).unlink()
         return newly_done.keys()
 
-    def keep_past(self, run: str, effects: Effects) -> None:
+    def save_past_effects(self, run: str, effects: Effects) -> None:
         """Save the counters of a pulsing run's completed beats, for a process that may have to revert the run.
 
         This needs no lock, because only the main process writes the file. If the disk is full, the previous counters
         remain.
         """
         with contextlib.suppress(OSError):
-            fd = os.open(self._past(run), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            fd = os.open(self._past_effects_path(run), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             with open(fd, "wb", buffering=0) as file:
                 # Counters only grow, so this covers all of the old text.
                 file.write(json.dumps(effects).encode() + b"\n")
 
-    def past(self, run: str) -> Effects:
+    def load_past_effects(self, run: str) -> Effects:
         """Return the counters that `save_past_effects` saved for a run. Most runs have none."""
         with contextlib.suppress(OSError, ValueError):
-            return tuple(json.loads(self._past(run).read_bytes()))
+            return tuple(json.loads(self._past_effects_path(run).read_bytes()))
         return ()
 
-    def _past(self, run: str) -> Path:
+    def _past_effects_path(self, run: str) -> Path:
         return self.directory / f"past-{hashlib.sha256(run.encode()).hexdigest()[:24]}"
 
     def compact(self, forget: Iterable[str] = ()) -> None:
@@ -257,60 +259,62 @@ class UndoJournal:
 
         Done records are always dropped if their run is in `forget` or they have a holder.
         """
-        self._need_lock()
+        self._require_lock()
         forgotten = set(forget)
         records = self.records()
         done_runs = [
             run for run, record in records.items() if record.done and run not in forgotten and not record.holder
         ]
-        kept_runs = {run for run, record in records.items() if not record.done} | set(done_runs[-DONE_KEPT:])
-        self._replace(MAGIC + b"".join(entries_of(record) for run, record in records.items() if run in kept_runs))
-        self._compacted = self.scan().end
+        kept_runs = {run for run, record in records.items() if not record.done} | set(done_runs[-MAX_DONE_RECORDS:])
+        self._replace(MAGIC + b"".join(encode_record(record) for run, record in records.items() if run in kept_runs))
+        self._compacted_bytes = self.scan().end
 
     @property
-    def oversized(self) -> bool:
+    def needs_compaction(self) -> bool:
         """Whether the file, as last read, is large and has more than doubled since the last compaction."""
-        return self._seen.end > max(_COMPACT_BYTES, 2 * self._compacted)
+        return self._contents.end > max(_MIN_COMPACTION_BYTES, 2 * self._compacted_bytes)
 
     # ---- files
 
-    def scan(self) -> Scan:
+    def scan(self) -> JournalContents:
         """Return the current contents, reading only the bytes that were appended since the last call."""
         try:
             stat = os.stat(self._path)
-            if stat.st_ino != self._seen_inode:  # The file was replaced.
-                self._let_go()
-                self._seen_fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
-                stat = os.fstat(self._seen_fd)
-                self._seen_inode = stat.st_ino
+            if stat.st_ino != self._read_inode:  # The file was replaced.
+                self._close_reader()
+                self._read_fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
+                stat = os.fstat(self._read_fd)
+                self._read_inode = stat.st_ino
             size = stat.st_size
-            if self._seen.end == 0 or size < self._seen.end:
-                self._seen = scan(os.pread(self._seen_fd, size, 0), self._path)
-            elif size > self._seen.end:
-                self._seen = self._seen.after(os.pread(self._seen_fd, size - self._seen.end, self._seen.end))
+            if self._contents.end == 0 or size < self._contents.end:
+                self._contents = parse_journal(os.pread(self._read_fd, size, 0), self._path)
+            elif size > self._contents.end:
+                self._contents = self._contents.extended(
+                    os.pread(self._read_fd, size - self._contents.end, self._contents.end)
+                )
         except FileNotFoundError:
-            self._let_go()
+            self._close_reader()
         except ValueError as error:
-            raise self._corrupt(self._journal, str(error)) from None
+            raise self._corruption_error(self._journal_path, str(error)) from None
         except OSError as error:
-            raise self._unusable("read", error) from error
-        return self._seen
+            raise self._io_error("read", error) from error
+        return self._contents
 
-    def _let_go(self) -> None:
-        if self._seen_fd >= 0:
-            os.close(self._seen_fd)
-        self._seen = Scan({}, 0)
-        self._seen_fd = -1
-        self._seen_inode = 0
+    def _close_reader(self) -> None:
+        if self._read_fd >= 0:
+            os.close(self._read_fd)
+        self._contents = JournalContents({}, 0)
+        self._read_fd = -1
+        self._read_inode = 0
 
     def _append(self, entry: bytes, *, sync: bool) -> None:
-        self._need_lock()
+        self._require_lock()
         end = self.scan().end
         if end == 0:
             self._replace(MAGIC)
             end = self.scan().end
         try:
-            fd = os.open(self._journal, os.O_RDWR | os.O_CLOEXEC)
+            fd = os.open(self._journal_path, os.O_RDWR | os.O_CLOEXEC)
             try:
                 if os.fstat(fd).st_size > end:
                     os.ftruncate(fd, end)  # Remove the remains of a torn write.
@@ -321,28 +325,28 @@ class UndoJournal:
             finally:
                 os.close(fd)
         except OSError as error:
-            raise self._unusable("write", error) from error
+            raise self._io_error("write", error) from error
 
     def _replace(self, content: bytes) -> None:
         temporary = self.directory / "journal.new"
         try:
-            write_new(temporary, content)
-            os.replace(temporary, self._journal)
-            sync_folder(self.directory)
+            write_synced(temporary, content)
+            os.replace(temporary, self._journal_path)
+            sync_directory(self.directory)
         except OSError as error:
-            raise self._unusable("write", error) from error
+            raise self._io_error("write", error) from error
 
-    def _need_lock(self) -> None:
-        if not self._held:
+    def _require_lock(self) -> None:
+        if not self._is_locked:
             raise RuntimeError("the undo journal is written under its lock only")
 
-    def _unusable(self, operation: str, error: OSError) -> MachineUnusable:
-        return MachineUnusable(
+    def _io_error(self, operation: str, error: OSError) -> HostEnvironmentError:
+        return HostEnvironmentError(
             f"cannot {operation} the undo journal in {self.directory}: {error.strerror or error}",
             hint="make the folder writable for this user and make sure that its disk is not full",
         )
 
-    def _corrupt(self, path: Path, problem: str) -> DataCorrupt:
+    def _corruption_error(self, path: Path, problem: str) -> DataCorrupt:
         return DataCorrupt(
             f"the undo journal {path} is damaged: {problem}",
             hint="faults of an earlier start may be active: check the proxies and the network of this machine, "

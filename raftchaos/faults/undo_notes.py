@@ -12,15 +12,15 @@ import logging
 from functools import cached_property
 from pathlib import Path
 
-from raftchaos.errors import MachineUnusable, UnsupportedFormat
-from raftchaos.faults.undo_records import MAGIC, UndoRecord, open_entry, scan
-from raftchaos.files import identity_of
-from raftchaos.identity.local import own_folder
+from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
+from raftchaos.faults.undo_records import MAGIC, UndoRecord, encode_open_entry, parse_journal
+from raftchaos.files import directory_id
+from raftchaos.identity.local import runtime_directory
 
 log = logging.getLogger(__name__)
 
 
-class UndoNotes:
+class JournalMirror:
     """The mirror of one data directory, with a file for each open run.
 
     Write errors are ignored, because the journal is authoritative for as long as it exists.
@@ -30,42 +30,42 @@ class UndoNotes:
         self._data_dir = data_dir.absolute()
 
     @cached_property
-    def _folder(self) -> Path:
+    def _directory(self) -> Path:
         """The mirror's directory, named after the data directory's path and the identity of its parent.
 
         The data directory's own inode changes when it is recreated, and the path alone may be the same in another
         container.
         """
-        location = f"{identity_of(self._data_dir.parent)} {self._data_dir}"
-        return own_folder() / f"undo-{hashlib.sha256(location.encode()).hexdigest()[:24]}"
+        location = f"{directory_id(self._data_dir.parent)} {self._data_dir}"
+        return runtime_directory() / f"undo-{hashlib.sha256(location.encode()).hexdigest()[:24]}"
 
-    def begin(self) -> None:
+    def enable(self) -> None:
         """Create the mirror's directory when a peer starts. Until then, no records are mirrored."""
-        with contextlib.suppress(OSError, MachineUnusable):
-            self._folder.mkdir(mode=0o700, exist_ok=True)
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            self._directory.mkdir(mode=0o700, exist_ok=True)
 
-    def keep(self, record: UndoRecord) -> None:
+    def add(self, record: UndoRecord) -> None:
         """Mirror an open record."""
-        with contextlib.suppress(OSError, MachineUnusable):
-            self._file(record.run).write_bytes(MAGIC + open_entry(record))
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            self._path_for(record.run).write_bytes(MAGIC + encode_open_entry(record))
 
-    def drop(self, run: str) -> None:
+    def remove(self, run: str) -> None:
         """Remove the record of a reverted run."""
-        with contextlib.suppress(OSError, MachineUnusable):
-            self._file(run).unlink()
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            self._path_for(run).unlink()
 
-    def left(self) -> list[UndoRecord]:
+    def open_records(self) -> list[UndoRecord]:
         """Return all mirrored records."""
         records: list[UndoRecord] = []
-        with contextlib.suppress(OSError, MachineUnusable):
-            for file in sorted(self._folder.iterdir()):
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            for file in sorted(self._directory.iterdir()):
                 try:
-                    records += scan(file.read_bytes(), str(file)).unfinished.values()
+                    records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
                 except ValueError:
                     continue  # Its peer was killed while writing it.
                 except UnsupportedFormat as error:
                     log.error("a fault may still be active: %s; %s", error, error.hint)
         return records
 
-    def _file(self, run: str) -> Path:
-        return self._folder / hashlib.sha256(run.encode()).hexdigest()[:24]
+    def _path_for(self, run: str) -> Path:
+        return self._directory / hashlib.sha256(run.encode()).hexdigest()[:24]

@@ -15,7 +15,7 @@ from raftchaos.records import formats, sealed
 
 MAGIC: Final = formats.UNDO_JOURNAL.header
 
-Step = dict[str, Any]
+UndoStep = dict[str, Any]
 """An idempotent action that reverts part of a fault, as plain data.
 
 `do` names the action, `fault` is the fault's position in the experiment's step, and `use` is the injection's position
@@ -34,7 +34,7 @@ class UndoRecord:
     """The journal's epoch when the record was opened."""
     kind: str
     """Either `continuous` or `oneShot`."""
-    plan: tuple[Step, ...]
+    plan: tuple[UndoStep, ...]
     """The undo steps in the order of injection. They are executed in reverse."""
     done: bool = False
     effects: Effects = ()
@@ -46,7 +46,7 @@ class UndoRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class Scan:
+class JournalContents:
     """An immutable snapshot of a journal file.
 
     The agent reads the journal many times a second and every run appends to it, so new records are applied to a copy
@@ -61,10 +61,10 @@ class Scan:
     """The open records."""
     reverted: dict[str, Effects] = field(default_factory=dict)
     """The effects of each run that is marked done."""
-    happened: dict[str, bool] = field(default_factory=dict)
+    one_shot_confirmed: dict[str, bool] = field(default_factory=dict)
     """For one-shot runs: True if the fault ran, False if the peer died before it recorded the outcome."""
 
-    def after(self, data: bytes) -> Scan:
+    def extended(self, data: bytes) -> JournalContents:
         """Return a snapshot that also includes the records in `data`, which are the file's bytes from `end` on.
 
         Raises:
@@ -72,15 +72,15 @@ class Scan:
         """
         if not data:
             return self
-        contents = Scan(
-            self.records.copy(), self.end, self.unfinished.copy(), self.reverted.copy(), self.happened.copy()
+        contents = JournalContents(
+            self.records.copy(), self.end, self.unfinished.copy(), self.reverted.copy(), self.one_shot_confirmed.copy()
         )
         end = self.end
-        for end, body in sealed.records(data, self.end):
-            contents._take(msgpack.unpackb(body), end)
+        for end, body in sealed.iter_records(data, self.end):
+            contents._apply_entry(msgpack.unpackb(body), end)
         return replace(contents, end=end)
 
-    def _take(self, entry: Any, end: int) -> None:
+    def _apply_entry(self, entry: Any, end: int) -> None:
         try:
             run = entry["run"]
             if entry["t"] == "open":
@@ -90,23 +90,23 @@ class Scan:
             elif entry["t"] == "done":
                 effects = tuple(dict(effect) for effect in entry["effects"])
                 if run in self.records:  # Otherwise compaction has dropped the run.
-                    self._close(replace(self.records[run], done=True, effects=effects, by=entry["by"]))
+                    self._apply_done(replace(self.records[run], done=True, effects=effects, by=entry["by"]))
             else:
                 raise ValueError(f"the record that ends at byte {end} is of the unknown kind {entry['t']!r}")
         except (KeyError, TypeError, AttributeError) as error:
             raise ValueError(f"the record that ends at byte {end} lacks a field: {error}") from None
 
-    def _close(self, record: UndoRecord) -> None:
+    def _apply_done(self, record: UndoRecord) -> None:
         self.records[record.run] = record
         self.unfinished.pop(record.run, None)
         self.reverted[record.run] = record.effects
         if record.kind == "oneShot" and (record.effects or record.by != "main"):
-            self.happened[record.run] = record.by == "main"
+            self.one_shot_confirmed[record.run] = record.by == "main"
 
 
-def open_entry(record: UndoRecord) -> bytes:
+def encode_open_entry(record: UndoRecord) -> bytes:
     """Encode the entry that opens a run."""
-    return _record(
+    return _encode_entry(
         {
             "t": "open",
             "run": record.run,
@@ -118,18 +118,18 @@ def open_entry(record: UndoRecord) -> bytes:
     )
 
 
-def done_entry(run: str, effects: Effects, by: str) -> bytes:
+def encode_done_entry(run: str, effects: Effects, by: str) -> bytes:
     """Encode the entry that marks a run as done."""
-    return _record({"t": "done", "run": run, "effects": effects, "by": by})
+    return _encode_entry({"t": "done", "run": run, "effects": effects, "by": by})
 
 
-def entries_of(record: UndoRecord) -> bytes:
+def encode_record(record: UndoRecord) -> bytes:
     """Encode a record as its `open` entry, followed by its `done` entry if it has one."""
-    opening = open_entry(record)
-    return opening + done_entry(record.run, record.effects, record.by) if record.done else opening
+    opening = encode_open_entry(record)
+    return opening + encode_done_entry(record.run, record.effects, record.by) if record.done else opening
 
 
-def scan(data: bytes, source: str = "the undo journal") -> Scan:
+def parse_journal(data: bytes, source: str = "the undo journal") -> JournalContents:
     """Read a whole file, which error messages call `source`.
 
     Raises:
@@ -138,11 +138,11 @@ def scan(data: bytes, source: str = "the undo journal") -> Scan:
     """
     formats.UNDO_JOURNAL.check_version(data, source)
     if len(data) < len(MAGIC) and MAGIC.startswith(data.rstrip(b"\0")):
-        return Scan({}, 0)
+        return JournalContents({}, 0)
     if not data.startswith(MAGIC):
         raise ValueError("it does not begin as an undo journal does")
-    return Scan({}, len(MAGIC)).after(data[len(MAGIC) :])
+    return JournalContents({}, len(MAGIC)).extended(data[len(MAGIC) :])
 
 
-def _record(entry: dict[str, Any]) -> bytes:
-    return sealed.record(msgpack.packb(entry))
+def _encode_entry(entry: dict[str, Any]) -> bytes:
+    return sealed.encode_record(msgpack.packb(entry))

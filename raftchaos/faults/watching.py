@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 @dataclass(frozen=True, slots=True)
-class Stat:
+class ProcessStat:
     """The fields of /proc/PID/stat that raftchaos uses."""
 
     pid: int
@@ -32,7 +32,7 @@ class Stat:
     """Whether SIGKILL is pending. The process runs no more code, but cannot exit while blocked on a disk."""
 
 
-def stat_of(pid: int) -> Stat | None:
+def read_stat(pid: int) -> ProcessStat | None:
     """Parse /proc/PID/stat as proc_pid_stat(5) describes it, or return None if there is no such process."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
@@ -40,7 +40,7 @@ def stat_of(pid: int) -> Stat | None:
         return None
     head, _, tail = text.rpartition(")")
     fields = tail.split()
-    return Stat(
+    return ProcessStat(
         pid,
         state=fields[0],
         parent=int(fields[1]),
@@ -54,43 +54,43 @@ def stat_of(pid: int) -> Stat | None:
     )
 
 
-def start_of(pid: int) -> int:
+def process_start_time(pid: int) -> int:
     """Return the start time of a process in clock ticks, or 0 if it has exited or is a zombie."""
-    stat = stat_of(pid)
+    stat = read_stat(pid)
     return 0 if stat is None or stat.state in "ZX" else stat.start
 
 
-class Watched:
+class WatchedProcess:
     """A handle on a process that stays valid if its PID is reused."""
 
     def __init__(self, pid: int, start: int) -> None:
         self.pid = pid
         self.start = start
-        self._fd = -1
-        self._leads = False
+        self._pidfd = -1
+        self._is_group_leader = False
         self._session = -1
         with contextlib.suppress(OSError):
-            self._fd = os.pidfd_open(pid)
-        stat = stat_of(pid)
+            self._pidfd = os.pidfd_open(pid)
+        stat = read_stat(pid)
         if stat is None or stat.start != start:
             self.close()
             return
-        self._leads = stat.group == pid
+        self._is_group_leader = stat.group == pid
         self._session = stat.session
 
     @property
     def fd(self) -> int:
         """A pidfd that becomes readable on exit, or -1 if pidfds are unsupported or the process was already gone."""
-        return self._fd
+        return self._pidfd
 
     def alive(self) -> bool:
         """Return whether the process is running. Zombies and killed processes that are blocked on a disk are not."""
-        if self._fd >= 0:
+        if self._pidfd >= 0:
             poll = select.poll()
-            poll.register(self._fd, select.POLLIN)
+            poll.register(self._pidfd, select.POLLIN)
             if poll.poll(0):
                 return False
-        stat = stat_of(self.pid)
+        stat = read_stat(self.pid)
         return stat is not None and stat.start == self.start != 0 and stat.state not in "ZX" and not stat.killed
 
     def kill(self) -> None:
@@ -99,7 +99,7 @@ class Watched:
         If the process does not lead its group, the group belongs to a shell or a script. Only the process's descendants
         in that group are then killed.
         """
-        victims = [stat.pid for stat in self._group()]
+        victims = [stat.pid for stat in self._group_members()]
         if self.alive():
             victims.insert(0, self.pid)
         for pid in dict.fromkeys(victims):
@@ -108,13 +108,13 @@ class Watched:
 
     def close(self) -> None:
         """Close the pidfd."""
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
+        if self._pidfd >= 0:
+            os.close(self._pidfd)
+            self._pidfd = -1
 
-    def _group(self) -> list[Stat]:
-        stat_by_pid = {stat.pid: stat for stat in _processes()}
-        if self._leads:
+    def _group_members(self) -> list[ProcessStat]:
+        stat_by_pid = {stat.pid: stat for stat in _live_processes()}
+        if self._is_group_leader:
             return [stat for stat in stat_by_pid.values() if stat.group == self.pid and stat.session == self._session]
         own_stat = stat_by_pid.get(self.pid)
         if own_stat is None or own_stat.start != self.start:
@@ -122,11 +122,11 @@ class Watched:
         return [
             stat
             for stat in stat_by_pid.values()
-            if stat.group == own_stat.group and _descends(stat, self.pid, stat_by_pid)
+            if stat.group == own_stat.group and _is_descendant(stat, self.pid, stat_by_pid)
         ]
 
 
-def _descends(stat: Stat, ancestor: int, stat_by_pid: dict[int, Stat]) -> bool:
+def _is_descendant(stat: ProcessStat, ancestor: int, stat_by_pid: dict[int, ProcessStat]) -> bool:
     depth = 0
     while stat.parent in stat_by_pid and depth < len(stat_by_pid):
         if stat.parent == ancestor:
@@ -136,10 +136,10 @@ def _descends(stat: Stat, ancestor: int, stat_by_pid: dict[int, Stat]) -> bool:
     return False
 
 
-def _processes() -> Iterator[Stat]:
+def _live_processes() -> Iterator[ProcessStat]:
     for name in os.listdir("/proc"):
         if name.isdigit():
             with contextlib.suppress(OSError, ValueError, IndexError):
-                stat = stat_of(int(name))
+                stat = read_stat(int(name))
                 if stat is not None and stat.state not in "ZX":
                     yield stat

@@ -14,7 +14,7 @@ import psutil
 
 from raftchaos.address import format_address, is_loopback, is_wildcard
 
-KNOWN: Final = {
+SERVICES_BY_PORT: Final = {
     389: "LDAP",
     1433: "SQL Server",
     1521: "Oracle",
@@ -34,9 +34,9 @@ KNOWN: Final = {
     27017: "MongoDB",
 }
 """Well-known services by their default port."""
-MOST: Final = 9
+MAX_SUGGESTIONS: Final = 9
 """The most dependencies to suggest. Users do not read a longer list."""
-_EPHEMERAL: Final = 32_768
+_FIRST_EPHEMERAL_PORT: Final = 32_768
 """The start of the range from which the kernel assigns client ports."""
 
 # The ranks of suggested dependencies, most likely first.
@@ -45,14 +45,14 @@ _RANK_WELL_KNOWN_IN_USE: Final = 1
 _RANK_WELL_KNOWN_LISTENING: Final = 2
 _RANK_UNKNOWN_CLIENT: Final = 3
 
-Place = tuple[str, int]
+TcpAddress = tuple[str, int]
 
 
 class Socket(NamedTuple):
     """A TCP socket of this machine."""
 
-    local: Place
-    remote: Place | None
+    local: TcpAddress
+    remote: TcpAddress | None
     """The remote address, or None for a listening socket."""
     pid: int | None
     """A process that holds the socket, or None if that process has ended or is hidden from this user."""
@@ -68,7 +68,7 @@ class Dependency:
     """The kind of server, such as "Redis", as guessed from its port or program. It is empty if unknown."""
     used_by: str = ""
     """The name of a process that is connected to the server, or empty if none is visible to this user."""
-    own: bool = False
+    used_by_service: bool = False
     """Whether the service itself is connected to the server."""
 
 
@@ -78,22 +78,22 @@ def sockets() -> list[Socket]:
     with contextlib.suppress(OSError, psutil.Error):
         for connection in psutil.net_connections("tcp"):
             if connection.laddr and (connection.raddr or connection.status == psutil.CONN_LISTEN):
-                remote = _place(connection.raddr) if connection.raddr else None
-                unique_sockets[Socket(_place(connection.laddr), remote, connection.pid)] = None
+                remote = _normalize_address(connection.raddr) if connection.raddr else None
+                unique_sockets[Socket(_normalize_address(connection.laddr), remote, connection.pid)] = None
     return list(unique_sockets)
 
 
-def _place(address: tuple[str, int]) -> Place:
+def _normalize_address(address: tuple[str, int]) -> TcpAddress:
     """Convert an IPv4-mapped IPv6 address to plain IPv4."""
     return re.sub(r"^::ffff:(?=\d+\.)", "", address[0], flags=re.IGNORECASE), address[1]
 
 
-def service_of(program: str) -> str:
+def service_for_program(program: str) -> str:
     """Return the service that a program provides, such as "Redis" for redis-server, or "" if unknown."""
     program_name = program.lower()
     matches = (
         service
-        for service in KNOWN.values()
+        for service in SERVICES_BY_PORT.values()
         if program_name.startswith(service.lower()) or service.lower().startswith(program_name)
     )
     return next(matches, "") if len(program_name) > 3 else ""
@@ -104,13 +104,13 @@ def service_at(host: str, port: int) -> str:
 
     The result is empty if the service is unknown.
     """
-    if port in KNOWN or not _is_here(host):
-        return KNOWN.get(port, "")
+    if port in SERVICES_BY_PORT or not _is_local_host(host):
+        return SERVICES_BY_PORT.get(port, "")
     listening = [tcp_socket for tcp_socket in sockets() if tcp_socket.remote is None and tcp_socket.local[1] == port]
-    return next(filter(None, map(service_of, processes(listening, 0).names.values())), "")
+    return next(filter(None, map(service_for_program, find_socket_owners(listening, 0).names.values())), "")
 
 
-def dependencies(
+def rank_dependencies(
     tcp_sockets: Iterable[Socket],
     service_port: int,
     service_pids: Set[int],
@@ -132,16 +132,16 @@ def dependencies(
     """
     tcp_sockets = list(tcp_sockets)
     listeners = {tcp_socket.local[1]: tcp_socket for tcp_socket in tcp_sockets if tcp_socket.remote is None}
-    ranked: dict[Place, tuple[int, Dependency]] = {}
+    ranked: dict[TcpAddress, tuple[int, Dependency]] = {}
 
-    def identify(server: Place) -> str:
+    def identify(server: TcpAddress) -> str:
         listener = _local_listener(server, listeners)
         program = process_names.get(listener.pid or 0, "") if listener is not None else ""
-        return KNOWN.get(server[1]) or service_of(program)
+        return SERVICES_BY_PORT.get(server[1]) or service_for_program(program)
 
-    def suggest(server: Place, rank: int, client_pid: int | None = None) -> None:
+    def suggest(server: TcpAddress, rank: int, client_pid: int | None = None) -> None:
         host, port = server
-        key = ("", port) if _is_here(host) else server
+        key = ("", port) if _is_local_host(host) else server
         if key not in ranked or rank < ranked[key][0]:
             address = format_address("127.0.0.1" if is_wildcard(host) else host, port)
             client_name = process_names.get(client_pid, "") if client_pid is not None else ""
@@ -151,7 +151,7 @@ def dependencies(
         server = tcp_socket.remote or tcp_socket.local
         host, port = server
         listener = _local_listener(server, listeners)
-        if (listener is not None and listener.pid in raftchaos_pids) or (_is_here(host) and port == service_port):
+        if (listener is not None and listener.pid in raftchaos_pids) or (_is_local_host(host) and port == service_port):
             continue  # The server is a raftchaos proxy or the service itself.
         if tcp_socket.remote is None:
             if identify(server):
@@ -162,45 +162,49 @@ def dependencies(
             suggest(server, _RANK_USED_BY_SERVICE, tcp_socket.pid)
         elif identify(server):
             suggest(server, _RANK_WELL_KNOWN_IN_USE, tcp_socket.pid)
-        elif tcp_socket.pid is None and port < _EPHEMERAL and (listener is not None or not _is_here(host)):
+        elif (
+            tcp_socket.pid is None
+            and port < _FIRST_EPHEMERAL_PORT
+            and (listener is not None or not _is_local_host(host))
+        ):
             suggest(server, _RANK_UNKNOWN_CLIENT)
     ordered = sorted(ranked.values(), key=lambda entry: (entry[0], not entry[1].service, entry[1].address))
-    return [dependency for _, dependency in ordered][:MOST]
+    return [dependency for _, dependency in ordered][:MAX_SUGGESTIONS]
 
 
-def _local_listener(server: Place, listeners: Mapping[int, Socket]) -> Socket | None:
+def _local_listener(server: TcpAddress, listeners: Mapping[int, Socket]) -> Socket | None:
     host, port = server
-    return listeners.get(port) if _is_here(host) else None
+    return listeners.get(port) if _is_local_host(host) else None
 
 
 @functools.lru_cache(1024)  # There may be thousands of recently closed connections to the same hosts.
-def _is_here(host: str) -> bool:
+def _is_local_host(host: str) -> bool:
     return is_loopback(host) or is_wildcard(host)
 
 
-class Processes(NamedTuple):
+class SocketOwners(NamedTuple):
     """The processes that hold a set of sockets."""
 
     names: dict[int, str]
     """The name of each process, by PID."""
-    ours: set[int]
-    service: set[int]
+    raftchaos_pids: set[int]
+    service_pids: set[int]
 
 
-def processes(tcp_sockets: Iterable[Socket], service_port: int) -> Processes:
+def find_socket_owners(tcp_sockets: Iterable[Socket], service_port: int) -> SocketOwners:
     """Return the processes that hold the sockets, as far as they are visible to this user.
 
     Args:
         service_port: The service's port on this machine, or 0 if it runs elsewhere.
     """
-    owners = Processes({}, set(), set())
+    owners = SocketOwners({}, set(), set())
     tcp_sockets = list(tcp_sockets)
     for pid in {tcp_socket.pid for tcp_socket in tcp_sockets if tcp_socket.pid is not None}:
         with contextlib.suppress(psutil.Error):
             process = psutil.Process(pid)
             owners.names[pid] = process.name()
             if any(Path(argument).name.partition(".")[0] == "raftchaos" for argument in process.cmdline()[:6]):
-                owners.ours.add(pid)
+                owners.raftchaos_pids.add(pid)
     for pid in {
         tcp_socket.pid
         for tcp_socket in tcp_sockets
@@ -208,5 +212,5 @@ def processes(tcp_sockets: Iterable[Socket], service_port: int) -> Processes:
     }:
         # A parent may hold the port while its workers hold the connections.
         with contextlib.suppress(psutil.Error):
-            owners.service.update({pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))})
+            owners.service_pids.update({pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))})
     return owners

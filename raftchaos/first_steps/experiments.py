@@ -14,22 +14,22 @@ from typing import Any, Final, NamedTuple
 from msgspec import ValidationError, convert
 
 from raftchaos import limits
-from raftchaos.address import HTTPS, format_address, parse_address, parse_ports, parse_service
+from raftchaos.address import HTTPS, format_address, parse_address, parse_port_range, parse_service
 from raftchaos.errors import UsageError
 from raftchaos.first_steps.dependencies import service_at
-from raftchaos.first_steps.service import Service, refuse_unix
+from raftchaos.first_steps.service import Service, reject_unix_socket
 from raftchaos.model.names import is_name
-from raftchaos.model.values import Status
+from raftchaos.model.values import StatusPattern
 
 Json = dict[str, Any]
 
-_PORTS: Final = range(10_000, 20_000)
+_PROXY_PORTS: Final = range(10_000, 20_000)
 """The ports for proxies, which lie below the kernel's ephemeral range."""
-_SPARE: Final = 12
+_CLUSTER_PORT_COUNT: Final = 12
 """The number of ports reserved for a cluster's servers: twice the size of the smallest Redis Cluster."""
 
 
-class Proxy(NamedTuple):
+class PlannedProxy(NamedTuple):
     """A proxy between the service and one of its dependencies."""
 
     name: str
@@ -38,12 +38,12 @@ class Proxy(NamedTuple):
     cluster: str = ""
     """The port range for the servers that the dependency announces, or empty if it is not a cluster."""
 
-    def written(self) -> Json:
+    def to_config(self) -> Json:
         """Return the proxy as an entry of the peer's configuration file."""
         return {key: value for key, value in self._asdict().items() if value}
 
 
-class Healthy(NamedTuple):
+class HealthCriteria(NamedTuple):
     """The conditions that a healthy response of the service meets."""
 
     status: int | str
@@ -52,7 +52,7 @@ class Healthy(NamedTuple):
     """The time within which the complete response must arrive."""
 
 
-class _Kind(NamedTuple):
+class _ExperimentTemplate(NamedTuple):
     """The template of an experiment that is generated for every dependency."""
 
     name: str
@@ -63,12 +63,16 @@ class _Kind(NamedTuple):
     parameters: Json
 
 
-_KINDS: Final = (
-    _Kind("slow", "Is the service fast enough while {} responds 200 ms late?", "latency", 30, {"latencyMs": 200}),
-    _Kind("hangs", "Does the service work while {} accepts requests but never responds?", "blackhole", 30, {}),
+_TEMPLATES: Final = (
+    _ExperimentTemplate(
+        "slow", "Is the service fast enough while {} responds 200 ms late?", "latency", 30, {"latencyMs": 200}
+    ),
+    _ExperimentTemplate(
+        "hangs", "Does the service work while {} accepts requests but never responds?", "blackhole", 30, {}
+    ),
     # Unlike connection_refused, reset_peer also closes open connections, so a connection pool notices it.
-    _Kind("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
-    _Kind(
+    _ExperimentTemplate("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
+    _ExperimentTemplate(
         "flapping",
         "Does the service stay stable while {} goes down and comes back again and again?",
         "reset_peer",
@@ -76,17 +80,17 @@ _KINDS: Final = (
         {"pulse": {"activeSeconds": 5, "dormantSeconds": 5}},
     ),
 )
-_LONGEST: Final = limits.NAME - len("-flapping") - len("-100")
+_MAX_DEPENDENCY_NAME_LENGTH: Final = limits.MAX_NAME_LENGTH - len("-flapping") - len("-100")
 
 
-def read_status(text: str) -> int | str:
+def parse_status(text: str) -> int | str:
     """Parse an HTTP status such as 200, or a class such as 2xx.
 
     Raises:
         UsageError: The text is neither.
     """
     try:
-        status: int | str = convert(int(text) if text.isdecimal() else text.lower(), Status)
+        status: int | str = convert(int(text) if text.isdecimal() else text.lower(), StatusPattern)
     except ValidationError:
         raise UsageError(
             f"found the status {text[:20]!r}, expected one from 200 to 599, or a class such as 2xx"
@@ -94,39 +98,43 @@ def read_status(text: str) -> int | str:
     return status
 
 
-def read_dependency(text: str) -> tuple[str, str]:
+def parse_dependency(text: str) -> tuple[str, str]:
     """Parse `[NAME=]HOST:PORT` or `[NAME=]https://HOST` into a name and an address. A missing name is derived.
 
     Raises:
         UsageError: The name or the address is invalid.
     """
     name, _, address = text.strip().rpartition("=")
-    refuse_unix(address, "a proxy relays TCP: let the service connect to a port, such as 127.0.0.1:5432 for PostgreSQL")
+    reject_unix_socket(
+        address, "a proxy relays TCP: let the service connect to a port, such as 127.0.0.1:5432 for PostgreSQL"
+    )
     host, port, https = parse_service(address, what="a dependency")
     # api.stripe.com becomes "stripe".
-    name = name or _named(".".join(host.split(".")[-2:]) if https else host, port)
-    if not is_name(name) or len(name) > _LONGEST:
-        rule = f"at most {_LONGEST} lower-case letters, digits and inner hyphens"
+    name = name or _default_name(".".join(host.split(".")[-2:]) if https else host, port)
+    if not is_name(name) or len(name) > _MAX_DEPENDENCY_NAME_LENGTH:
+        rule = f"at most {_MAX_DEPENDENCY_NAME_LENGTH} lower-case letters, digits and inner hyphens"
         raise UsageError(f"found the name {name[:80]!r} for a dependency, expected {rule}")
     scheme = HTTPS if https else ""
     return name, scheme + format_address(host, port)
 
 
-def _named(host: str, port: int) -> str:
+def _default_name(host: str, port: int) -> str:
     """Name a dependency after its kind of service, or else the first label of its host name, or else its port."""
     name = service_at(host, port)
     if not name and not re.fullmatch(r"[0-9.]+|.*:.*|localhost", host):
         name = host.partition(".")[0]
-    return re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_LONGEST].strip("-") or f"port-{port}"
+    return (
+        re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_MAX_DEPENDENCY_NAME_LENGTH].strip("-") or f"port-{port}"
+    )
 
 
-def proxies(
+def plan_proxies(
     dependencies: Iterable[tuple[str, str]],
     host: str,
     busy_ports: Set[int],
-    existing: Iterable[Proxy] = (),
+    existing: Iterable[PlannedProxy] = (),
     clusters: Set[str] = frozenset(),
-) -> list[Proxy]:
+) -> list[PlannedProxy]:
     """Return a proxy for each dependency, on a free port that is easy to remember, such as 16379 for 6379.
 
     Args:
@@ -142,15 +150,17 @@ def proxies(
     # A dependency that is down now will need its port again.
     reserved_ports |= {parse_service(upstream)[1] for upstream in (*existing_by_upstream, *names_by_upstream)}
     reserved_ports |= {
-        port for proxy in existing_by_upstream.values() if proxy.cluster for port in parse_ports(proxy.cluster)[1]
+        port for proxy in existing_by_upstream.values() if proxy.cluster for port in parse_port_range(proxy.cluster)[1]
     }
-    planned: dict[str, Proxy] = {}
+    planned: dict[str, PlannedProxy] = {}
     for upstream, name in names_by_upstream.items():
         proxy = existing_by_upstream.get(upstream)
         if proxy is None:
             upstream_port = parse_service(upstream)[1]
-            candidate_ports = (_PORTS[(upstream_port + offset) % len(_PORTS)] for offset in range(len(_PORTS)))
-            cluster_port_count = _SPARE if upstream in clusters else 0
+            candidate_ports = (
+                _PROXY_PORTS[(upstream_port + offset) % len(_PROXY_PORTS)] for offset in range(len(_PROXY_PORTS))
+            )
+            cluster_port_count = _CLUSTER_PORT_COUNT if upstream in clusters else 0
             port = next(
                 port
                 for port in candidate_ports
@@ -162,23 +172,25 @@ def proxies(
             used_names = {
                 used_name
                 for other in (*planned.values(), *existing_by_upstream.values())
-                for used_name in _names(other.name, other.cluster)
+                for used_name in _reserved_names(other.name, other.cluster)
             }
-            free_name = next(name for name in candidate_names if used_names.isdisjoint(_names(name, cluster)))
-            proxy = Proxy(free_name, format_address(host, port), upstream, cluster)
+            free_name = next(name for name in candidate_names if used_names.isdisjoint(_reserved_names(name, cluster)))
+            proxy = PlannedProxy(free_name, format_address(host, port), upstream, cluster)
         planned[proxy.name] = proxy
     return list(planned.values())
 
 
-def _names(name: str, cluster: str) -> list[str]:
+def _reserved_names(name: str, cluster: str) -> list[str]:
     """Return the names that a proxy occupies: its own, and one for each port of its cluster range."""
-    server_count = len(parse_ports(cluster)[1]) if cluster else 0
+    server_count = len(parse_port_range(cluster)[1]) if cluster else 0
     return [name, *(f"{name}-{number}" for number in range(1, server_count + 1))]
 
 
-def experiments(service: Service, criteria: Healthy, node: str, planned_proxies: Iterable[Proxy]) -> dict[str, Json]:
+def generate_experiments(
+    service: Service, criteria: HealthCriteria, node: str, planned_proxies: Iterable[PlannedProxy]
+) -> dict[str, Json]:
     """Return an experiment for each combination of proxy and template, keyed by its name."""
-    probe = _probe(service, criteria)
+    probe = _health_probe(service, criteria)
     return {
         f"{proxy.name}-{template.name}": {
             "apiVersion": "raftchaos.io/v1",
@@ -199,11 +211,11 @@ def experiments(service: Service, criteria: Healthy, node: str, planned_proxies:
             },
         }
         for proxy in planned_proxies
-        for template in _KINDS
+        for template in _TEMPLATES
     }
 
 
-def _probe(service: Service, criteria: Healthy) -> Json:
+def _health_probe(service: Service, criteria: HealthCriteria) -> Json:
     expect: Json = {"belowMs": criteria.below_ms}
     if service.url:
         expect = {"status": criteria.status, **expect}

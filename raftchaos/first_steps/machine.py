@@ -16,20 +16,20 @@ from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 from raftchaos.address import parse_address
-from raftchaos.agent.data_directory import room_problems
+from raftchaos.agent.data_directory import disk_space_problems
 from raftchaos.config import PeerSettings
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults import needs
-from raftchaos.first_steps.dependencies import processes, sockets
-from raftchaos.identity.private import check_writers
+from raftchaos.first_steps.dependencies import find_socket_owners, sockets
+from raftchaos.identity.private import check_directory_writers
 from raftchaos.model.faults import FAULTS
 from raftchaos.subprocesses import sandbox
 
-State = Literal["ok", "limited", "failed"]
+CheckState = Literal["ok", "limited", "failed"]
 
 _TIME_ERROR: Final = 5
 """The return value of adjtimex(2) for a clock that is not synchronized."""
-_TIMEX: Final = 512
+_TIMEX_BUFFER_BYTES: Final = 512
 """A size that exceeds `struct timex` on every architecture."""
 
 
@@ -37,7 +37,7 @@ class Check(NamedTuple):
     """The result of one preflight check."""
 
     name: str
-    state: State
+    state: CheckState
     """The severity: with `limited` a peer runs but lacks a feature, and with `failed` it cannot run."""
     found: str
     """A description of what the check observed."""
@@ -53,15 +53,15 @@ def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
     Args:
         running: Whether the peer is already running. It then holds its ports, so they are not checked.
     """
-    yield _python()
+    yield _check_python()
     if not running:
-        yield _ports(settings)
-    yield _clock()
-    yield _sandbox()
-    yield from _needs()
+        yield _check_ports(settings)
+    yield _check_clock()
+    yield _check_sandbox()
+    yield from _check_capabilities()
 
 
-def _python() -> Check:
+def _check_python() -> Check:
     versions = f"{platform.python_version()} on {platform.system()} {platform.release()}"
     missing = []
     for requirement in metadata.requires("raftchaos") or []:
@@ -86,11 +86,11 @@ def check_disk(data_dir: Path) -> Check:
     fix = "choose another folder with --data-dir, or free up disk space"
     try:
         if existing_path == data_dir:
-            check_writers(existing_path)
-        problems = room_problems(existing_path)
+            check_directory_writers(existing_path)
+        problems = disk_space_problems(existing_path)
         if not os.access(existing_path, os.W_OK | os.X_OK):
             problems.append(f"this user may not write to {existing_path}")
-    except MachineUnusable as error:
+    except HostEnvironmentError as error:
         problems = [error.message]
         fix = str(error.hint)
     except OSError as error:
@@ -100,11 +100,11 @@ def check_disk(data_dir: Path) -> Check:
     return Check("data directory", "ok", str(data_dir))
 
 
-def _ports(settings: PeerSettings) -> Check:
+def _check_ports(settings: PeerSettings) -> Check:
     addresses = [settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)]
     addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
     listeners = [listener for listener in sockets() if listener.remote is None]
-    names = processes(listeners, 0).names
+    names = find_socket_owners(listeners, 0).names
     owners = {listener.local[1]: names.get(listener.pid or 0, "another program") for listener in listeners}
     ports = {address: parse_address(address, any_port=True)[1] for address in addresses}
     conflicts = [f"{owners[port]} has {address}" for address, port in ports.items() if port in owners]
@@ -114,18 +114,18 @@ def _ports(settings: PeerSettings) -> Check:
     return Check("ports", "ok", f"{', '.join(addresses)}: free")
 
 
-def _clock() -> Check:
+def _check_clock() -> Check:
     """Check whether the kernel considers its clock synchronized."""
-    if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX)) != _TIME_ERROR:
+    if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BUFFER_BYTES)) != _TIME_ERROR:
         return Check("clock", "ok", "synchronised")
     affected = ("schedules", "certificates")
     return Check("clock", "limited", "not synchronised", affected, "start a time service, such as chrony")
 
 
-def _sandbox() -> Check:
+def _check_sandbox() -> Check:
     """Check which isolation mechanisms work, by sandboxing a child process as this user's peer would."""
     try:
-        errors_by_mechanism = sandbox.tried()
+        errors_by_mechanism = sandbox.detect_protections()
     except (OSError, subprocess.TimeoutExpired, ValueError) as error:
         errors_by_mechanism = {"all": str(error)}
     missing = [f"{mechanism} ({reason})" for mechanism, reason in errors_by_mechanism.items() if reason]
@@ -135,17 +135,19 @@ def _sandbox() -> Check:
     return Check("sandbox", "limited", f"without {', '.join(missing)}", affected, "docs/security.md, The sandbox")
 
 
-def _needs() -> Iterator[Check]:
+def _check_capabilities() -> Iterator[Check]:
     """Check the capabilities that faults require. Each cause is reported once, with every fault that it affects."""
     faults = list(FAULTS.values())
     missing: dict[str, Check] = {}
-    for need in needs.NEEDS.values():
-        reason = needs.lacks(need.name)
+    for need in needs.REQUIREMENTS.values():
+        reason = needs.check_requirement(need.name)
         if not reason:
             yield Check(need.name, "ok", need.meaning)
             continue
         affected_faults = [fault.type for fault in faults if need.name in fault.needs]
-        check = missing.setdefault(reason, Check(need.name, "limited", reason, (), need.how))
-        affects = dict.fromkeys([*check.affects, *affected_faults, *([need.serves] if need.serves else [])])
+        check = missing.setdefault(reason, Check(need.name, "limited", reason, (), need.remedy))
+        affects = dict.fromkeys(
+            [*check.affects, *affected_faults, *([need.also_needed_for] if need.also_needed_for else [])]
+        )
         missing[reason] = check._replace(affects=tuple(affects))
     yield from missing.values()

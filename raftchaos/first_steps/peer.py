@@ -9,24 +9,24 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos.address import DEFAULT_API, format_address, parse_address
-from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, name_from, read_config
-from raftchaos.errors import MachineUnusable
-from raftchaos.files import absolute
+from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, read_config, sanitize_name
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.files import absolute_path
 from raftchaos.first_steps.dependencies import sockets
-from raftchaos.first_steps.experiments import Proxy, proxies
+from raftchaos.first_steps.experiments import PlannedProxy, plan_proxies
 from raftchaos.first_steps.machine import check_disk
-from raftchaos.first_steps.service import Service, commands, container_behind, reached_from
+from raftchaos.first_steps.service import Service, container_address, local_address_for, process_command_lines
 
 
 @dataclass(frozen=True, slots=True)
-class FirstPeer:
+class PlannedPeer:
     """The configuration of a peer that can start on this machine in its current state."""
 
     settings: dict[str, Any]
     """The contents of the peer's configuration file."""
-    proxies: list[Proxy]
+    proxies: list[PlannedProxy]
     """The proxies in front of the dependencies."""
-    entry: Proxy | None = None
+    entry: PlannedProxy | None = None
     """The proxy in front of the service itself, if there is one."""
 
     @property
@@ -40,14 +40,14 @@ class FirstPeer:
         return str(self.settings.get("listen", DEFAULT_API))
 
 
-def place_peer(
+def plan_peer(
     service: Service,
     dependencies: Iterable[tuple[str, str]],
     config: Path,
     clusters: Set[str] = frozenset(),
     *,
     entry: bool = False,
-) -> FirstPeer:
+) -> PlannedPeer:
     """Plan a peer with a proxy for each dependency, at an address that the service can reach.
 
     Args:
@@ -64,25 +64,26 @@ def place_peer(
     existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
     existing_entries = existing_settings.get("proxies", [])
     existing_proxies = [
-        Proxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", "")) for proxy in existing_entries
+        PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", ""))
+        for proxy in existing_entries
     ]
-    container = container_behind(service.port, commands()) if service.here else ""
+    container = container_address(service.port, process_command_lines()) if service.is_local else ""
     busy_ports = {tcp_socket.local[1] for tcp_socket in sockets() if tcp_socket.remote is None}
-    dependency_proxies = proxies(
-        dependencies, reached_from(container or service.host, service.port), busy_ports, existing_proxies, clusters
+    dependency_proxies = plan_proxies(
+        dependencies, local_address_for(container or service.host, service.port), busy_ports, existing_proxies, clusters
     )
     # Only the peer's own load uses the entry proxy, so it listens on loopback.
     entry_upstreams = [("service", format_address(service.host, service.port))] if entry else []
-    entry_proxies = proxies(entry_upstreams, "127.0.0.1", busy_ports, [*existing_proxies, *dependency_proxies])
+    entry_proxies = plan_proxies(entry_upstreams, "127.0.0.1", busy_ports, [*existing_proxies, *dependency_proxies])
     proxy_entries = [
         *existing_entries,
-        *(proxy.written() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
+        *(proxy.to_config() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
     ]
-    settings = existing_settings or {**_free_name(config.parent), **_free_ports(busy_ports)}
-    return FirstPeer({**settings, "proxies": proxy_entries}, dependency_proxies, *entry_proxies)
+    settings = existing_settings or {**_name_settings(config.parent), **_port_settings(busy_ports)}
+    return PlannedPeer({**settings, "proxies": proxy_entries}, dependency_proxies, *entry_proxies)
 
 
-def _free_ports(busy_ports: Set[int]) -> dict[str, str]:
+def _port_settings(busy_ports: Set[int]) -> dict[str, str]:
     """Return settings for free API and Raft ports, or no settings if the default ports are free."""
     if not busy_ports & {parse_address(address)[1] for address in (DEFAULT_API, DEFAULT_RAFT_LISTEN)}:
         return {}
@@ -90,20 +91,20 @@ def _free_ports(busy_ports: Set[int]) -> dict[str, str]:
     return {"listen": f"127.0.0.1:{port}", "raft-listen": f"127.0.0.1:{port + 1}"}
 
 
-def _free_name(folder: Path) -> dict[str, str]:
+def _name_settings(folder: Path) -> dict[str, str]:
     """Return settings with an unused peer name and, if necessary, a data directory.
 
     The peer is named after the project. A number is appended if a peer of that name has ever existed, so that two
     projects share no state. If this user has no usable state directory, as in many containers, the data is stored next
     to the configuration file.
     """
-    base_name = name_from(absolute(folder).parent.name) or default_name()
+    base_name = sanitize_name(absolute_path(folder).parent.name) or default_name()
     name = base_name
     numbers = itertools.count(2)
     try:
         while default_data_dir(name).exists():
             name = f"{base_name[:58]}-{next(numbers)}"
         usable = check_disk(default_data_dir(name)).state == "ok"
-    except (OSError, MachineUnusable):
+    except (OSError, HostEnvironmentError):
         usable = False
-    return {"name": name, **({} if usable else {"data-dir": str(absolute(folder) / "data")})}
+    return {"name": name, **({} if usable else {"data-dir": str(absolute_path(folder) / "data")})}

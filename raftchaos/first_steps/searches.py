@@ -7,44 +7,46 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from raftchaos.address import INSECURE, parse_service
-from raftchaos.first_steps.dependencies import KNOWN
-from raftchaos.first_steps.experiments import Healthy, Json, Proxy
+from raftchaos.first_steps.dependencies import SERVICES_BY_PORT
+from raftchaos.first_steps.experiments import HealthCriteria, Json, PlannedProxy
 from raftchaos.first_steps.service import Service
 
-NAME: Final = "weak-spots"
+EXPLORATION_NAME: Final = "weak-spots"
 # "" is an unknown service; a dry run shows its protocol.
-_SPEAK_HTTP: Final = ("", "Elasticsearch", "ClickHouse")
-_RATE: Final = 20  # A service on a laptop can sustain this rate.
-_DEADLINE: Final = 300
+_HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse")
+_REQUESTS_PER_SECOND: Final = 20  # A service on a laptop can sustain this rate.
+_DEADLINE_SECONDS: Final = 300
 
 
-def why_not(service: Service, dependencies: Iterable[str]) -> str:
+def unsupported_reason(service: Service, dependencies: Iterable[str]) -> str:
     """Return why a service with these dependency addresses cannot be explored, or "" if it can."""
     if not service.url.startswith(INSECURE):
         return f"needs a service at an http:// URL, found {service}"
-    if len({address for address in dependencies if _speaks_http(address)}) < 2:
+    if len({address for address in dependencies if _may_speak_http(address)}) < 2:
         return "needs at least two dependencies that speak HTTP or gRPC"
     return ""
 
 
-def first_search(service: Service, criteria: Healthy, node: str, entry: Proxy, proxies: Iterable[Proxy]) -> Json:
+def generate_exploration(
+    service: Service, criteria: HealthCriteria, node: str, entry: PlannedProxy, proxies: Iterable[PlannedProxy]
+) -> Json:
     """Return an exploration with its own load, in which each possible HTTP dependency is down or too slow."""
     url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
     expect = {"errorShareBelow": 0.02, "latency": {"belowMs": criteria.below_ms}}
     return {
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosOrchestration",
-        "metadata": {"name": NAME},
+        "metadata": {"name": EXPLORATION_NAME},
         "spec": {
             "description": "What is the least that breaks the service?",
             "targetNodes": {"names": [node]},
-            "load": [{"name": "customers", "url": url, "requestsPerSecond": _RATE}],
+            "load": [{"name": "customers", "url": url, "requestsPerSecond": _REQUESTS_PER_SECOND}],
             "steadyState": [
                 {"name": "service", "type": "traffic", "parameters": {"proxy": entry.name}, "expect": expect}
             ],
             "explore": {
                 "entry": entry.name,
-                "proxies": [proxy.name for proxy in proxies if _speaks_http(proxy.upstream)],
+                "proxies": [proxy.name for proxy in proxies if _may_speak_http(proxy.upstream)],
                 "faults": [
                     {"name": "down", "type": "http_error", "parameters": {"statusCode": 503}},
                     {
@@ -54,11 +56,11 @@ def first_search(service: Service, criteria: Healthy, node: str, entry: Proxy, p
                     },
                 ],
             },
-            "safety": {"deadlineSeconds": _DEADLINE},
+            "safety": {"deadlineSeconds": _DEADLINE_SECONDS},
         },
     }
 
 
-def _speaks_http(address: str) -> bool:
+def _may_speak_http(address: str) -> bool:
     _, port, https = parse_service(address)
-    return https or KNOWN.get(port, "") in _SPEAK_HTTP
+    return https or SERVICES_BY_PORT.get(port, "") in _HTTP_SERVICES

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from raftchaos.model.resolved import ResolvedProbe
 
 _LOOPBACK: Final = "127.0.0.1"
-_PATIENCE: Final = 5.0
+_TIMEOUT_SECONDS: Final = 5.0
 """The time allowed for a connection or a response."""
 
 
@@ -35,19 +35,19 @@ class Service(NamedTuple):
     port: int
     url: str
     """The service's URL, or empty if it does not speak HTTP."""
-    guessed: bool = False
+    http_assumed: bool = False
     """Whether HTTP is only an assumption, because the user gave just HOST:PORT."""
 
     @property
-    def here(self) -> bool:
+    def is_local(self) -> bool:
         """Whether the service runs on this machine."""
-        return reached_from(self.host, self.port) == _LOOPBACK
+        return local_address_for(self.host, self.port) == _LOOPBACK
 
     def __str__(self) -> str:
         return self.url or format_address(self.host, self.port)
 
 
-class Seen(NamedTuple):
+class ServiceObservation(NamedTuple):
     """The outcome of a single request to the service."""
 
     status: int = 0
@@ -57,14 +57,16 @@ class Seen(NamedTuple):
     """The reason why there was no HTTP response."""
 
 
-def read_service(text: str) -> Service:
+def parse_service_location(text: str) -> Service:
     """Parse the service's URL or HOST:PORT.
 
     Raises:
         UsageError: The text is neither.
     """
     text = text.strip()
-    refuse_unix(text, "probes connect over TCP: name the web server in front of it, or let it also listen on a port")
+    reject_unix_socket(
+        text, "probes connect over TCP: name the web server in front of it, or let it also listen on a port"
+    )
     url = text
     http_assumed = False
     if "://" not in text:
@@ -78,74 +80,76 @@ def read_service(text: str) -> Service:
     return Service(str(parts.hostname), parts.port or (443 if parts.scheme == "https" else 80), url, http_assumed)
 
 
-def refuse_unix(text: str, hint: str) -> None:
+def reject_unix_socket(text: str, hint: str) -> None:
     """Raise `UsageError` if `text` is the path of a Unix socket."""
     if re.match(r"/|\./|unix:|http\+unix:", text):
         raise UsageError(f"found the Unix socket {text[:80]!r}, expected a TCP port", hint=hint)
 
 
-async def look(service: Service) -> tuple[Service, Seen]:
+async def observe_service(service: Service) -> tuple[Service, ServiceObservation]:
     """Send one request to the service, and return the service and the outcome.
 
     If HTTP was only assumed and the service does not speak it, the returned service has no URL.
     """
     from raftchaos.model.probes.http import HttpParameters
-    from raftchaos.probes.asking import Allowed, CannotAsk
-    from raftchaos.probes.means import Own
-    from raftchaos.probes.reaching import Unreached, Way
+    from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
+    from raftchaos.probes.means import DirectAccess
+    from raftchaos.probes.reaching import ServiceClient, ServiceUnreachableError
 
-    client = Way(Own(Allowed()))
+    client = ServiceClient(DirectAccess(ProbePolicy()))
     started_at = time.monotonic()
     try:
-        async with asyncio.timeout(_PATIENCE):
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
             try:
                 response = await client.fetch(HttpParameters(url=service.url), service.url)
-                return service, Seen(response.status, 1000 * (time.monotonic() - started_at))
-            except Unreached as error:
+                return service, ServiceObservation(response.status, 1000 * (time.monotonic() - started_at))
+            except ServiceUnreachableError as error:
                 problem = describe_failure(error.failure)
-            if service.guessed:
-                await client.connect(service.host, service.port)
-                return service._replace(url=""), Seen(problem="it accepts connections, and does not speak HTTP")
-    except (CannotAsk, Unreached) as error:
+            if service.http_assumed:
+                await client.check_connection(service.host, service.port)
+                return service._replace(url=""), ServiceObservation(
+                    problem="it accepts connections, and does not speak HTTP"
+                )
+    except (ProbeUnavailableError, ServiceUnreachableError) as error:
         problem = describe_failure(error.failure)
     except TimeoutError:
-        problem = describe_failure(ResponseTimeout(_PATIENCE))
-    return service, Seen(problem=problem)
+        problem = describe_failure(ResponseTimeout(_TIMEOUT_SECONDS))
+    return service, ServiceObservation(problem=problem)
 
 
-async def problems_now(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
+async def check_readiness(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
     """Return the current problems: a failure of the service's probe, and any unreachable dependencies."""
-    from raftchaos.probes.asking import Allowed
-    from raftchaos.probes.serving import question_of, reading
+    from raftchaos.probes.asking import ProbePolicy
+    from raftchaos.probes.serving import create_prober, run_probe_once
 
-    failure = (await reading(probe.name, probe, question_of(probe, Allowed()))).failure
+    failure = (await run_probe_once(probe.name, probe, create_prober(probe, ProbePolicy()))).failure
     service_problem = ""
     if failure is not None:
         service_problem = (
             f"the service is not healthy, and no experiment begins until it is: {describe_failure(failure)}"
         )
-    dependency_problems = await asyncio.gather(*map(_no_way_to, dependencies))
+    dependency_problems = await asyncio.gather(*map(_check_reachable, dependencies))
     return [problem for problem in (service_problem, *dependency_problems) if problem]
 
 
-async def _no_way_to(address: str) -> str:
+async def _check_reachable(address: str) -> str:
     """Return why this machine cannot connect to `address`, or "" if it can."""
-    from raftchaos.probes.asking import Allowed, CannotAsk
-    from raftchaos.probes.means import Own
-    from raftchaos.probes.reaching import Unreached, Way
+    from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
+    from raftchaos.probes.means import DirectAccess
+    from raftchaos.probes.reaching import ServiceClient, ServiceUnreachableError
 
-    client = Way(Own(Allowed(link_local=True)))
+    client = ServiceClient(DirectAccess(ProbePolicy(allow_link_local=True)))
     try:
-        async with asyncio.timeout(_PATIENCE):
-            await client.connect(*parse_service(address)[:2])
-    except (CannotAsk, Unreached) as error:
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
+            await client.check_connection(*parse_service(address)[:2])
+    except (ProbeUnavailableError, ServiceUnreachableError) as error:
         return f"a proxy cannot relay to {address} from here: {describe_failure(error.failure)}"
     except TimeoutError:
         return f"a proxy cannot relay to {address} from here: no answer"
     return ""
 
 
-def reached_from(host: str, port: int) -> str:
+def local_address_for(host: str, port: int) -> str:
     """Return the address at which a service on `host` can reach this machine. It is loopback for a local service."""
     with contextlib.suppress(OSError):
         address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
@@ -158,7 +162,7 @@ def reached_from(host: str, port: int) -> str:
     return _LOOPBACK
 
 
-def container_behind(port: int, command_lines: Iterable[Sequence[str]]) -> str:
+def container_address(port: int, command_lines: Iterable[Sequence[str]]) -> str:
     """Return the address of the container that publishes `port` on this machine, or "" if there is none.
 
     The address is taken from the command line of the matching docker-proxy process.
@@ -170,6 +174,6 @@ def container_behind(port: int, command_lines: Iterable[Sequence[str]]) -> str:
     return ""
 
 
-def commands() -> list[list[str]]:
+def process_command_lines() -> list[list[str]]:
     """Return the command lines of all processes that are visible to this user."""
     return [process.info["cmdline"] for process in psutil.process_iter(["cmdline"]) if process.info["cmdline"]]

@@ -10,7 +10,7 @@ from raftchaos import limits
 from raftchaos.errors import TooLarge, UsageError
 
 
-async def data_of(request: web.Request, max_bytes: int = limits.HTTP_BODY) -> bytes:
+async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> bytes:
     """Read the body of a request.
 
     Raises:
@@ -25,7 +25,7 @@ async def data_of(request: web.Request, max_bytes: int = limits.HTTP_BODY) -> by
     data = content.read_nowait() if content.is_eof() else b""
     try:
         if not content.at_eof():
-            async with asyncio.timeout(limits.HTTP_BODY_TIME):
+            async with asyncio.timeout(limits.HTTP_BODY_TIMEOUT):
                 while len(data) <= max_bytes and (chunk := await content.readany()):
                     data += chunk
     except TimeoutError:

@@ -15,26 +15,26 @@ log = logging.getLogger(__name__)
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 CONTENT_TYPE = "application/problem+json"
-RETRY_AFTER = "1"
+RETRY_AFTER_SECONDS = "1"
 
 
 def problem_response(error: RaftchaosError, *, status: int = 0) -> web.Response:
     """Return the response for an error. A nonzero `status` overrides the HTTP status of the error's class."""
     http_status = status or error.spec.http_status
     body = {**error.problem(), "status": http_status}
-    headers = {"Retry-After": RETRY_AFTER} if isinstance(error, NoQuorum | Busy) else None
+    headers = {"Retry-After": RETRY_AFTER_SECONDS} if isinstance(error, NoQuorum | Busy) else None
     return web.Response(body=json.dumps(body).encode(), status=http_status, content_type=CONTENT_TYPE, headers=headers)
 
 
 @web.middleware
-async def problems(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def problem_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Convert the exceptions of a handler into responses."""
     try:
         return await handler(request)
     except RaftchaosError as error:
         return problem_response(error)
     except web.HTTPException as error:
-        return _of_http(request, error)
+        return _http_exception_response(request, error)
     except (ConnectionResetError, TimeoutError):
         raise
     except Exception:
@@ -43,7 +43,7 @@ async def problems(request: web.Request, handler: Handler) -> web.StreamResponse
         return problem_response(RaftchaosError("the peer failed to handle the request; its log has the details"))
 
 
-def _of_http(request: web.Request, error: web.HTTPException) -> web.StreamResponse:
+def _http_exception_response(request: web.Request, error: web.HTTPException) -> web.StreamResponse:
     """Return the response for an error of aiohttp itself, such as an unknown path, a wrong method or a large body."""
     path = request.path[:200]
     if isinstance(error, web.HTTPMethodNotAllowed):

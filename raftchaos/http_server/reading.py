@@ -19,9 +19,9 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge, error_of_problem
+from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge, error_from_problem
 from raftchaos.model.api.tasks import CheckAnswer, PreviewBody, ProblemView
-from raftchaos.model.checking import documents_used, experiments
+from raftchaos.model.checking import referenced_documents, top_level_experiments
 from raftchaos.model.loading import check_scenario, check_size, load_files, parse_schedule, parse_submission
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.schedules import Schedule
@@ -30,14 +30,14 @@ from raftchaos.subprocesses import starting
 
 T = TypeVar("T")
 
-_TEXT: Final = "text"
-_PIECE: Final = 65_536
-SIZE: Final = 4
-_KEPT: Final = 2
+_TEXT_SOURCE_NAME: Final = "text"
+_RECEIVE_BYTES: Final = 65_536
+LENGTH_PREFIX_BYTES: Final = 4
+_MAX_IDLE_WORKERS: Final = 2
 # The first byte of a response says whether it holds a result, a validation error, or the report of a bug.
-GOOD = b"+"
-BAD = b"-"
-DEFECT = b"!"
+STATUS_OK = b"+"
+STATUS_INVALID = b"-"
+STATUS_INTERNAL_ERROR = b"!"
 
 log = logging.getLogger(__name__)
 
@@ -50,13 +50,15 @@ class Submission(Record, frozen=True):
     """The schedule, whose copy of the experiment has only the first step, or None to run the experiment at once."""
 
 
-class Reader:
+class ValidatorPool:
     """A validator that handles one document per caller at a time, so that a busy caller delays only itself."""
 
     def __init__(self) -> None:
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def submission(self, caller: str, source: str, document: object, others: Sequence[object] = ()) -> Submission:
+    async def validate_submission(
+        self, caller: str, source: str, document: object, others: Sequence[object] = ()
+    ) -> Submission:
         """Validate and resolve a parsed ChaosOrchestration.
 
         Args:
@@ -66,17 +68,19 @@ class Reader:
         Raises:
             InvalidDocument: The document is invalid. See `run_in_worker` for other errors.
         """
-        return await self.read(caller, Submission, submission, source, document, others)
+        return await self.run_in_worker(caller, Submission, resolve_submission, source, document, others)
 
-    async def scenario(self, caller: str, source: str, document: object) -> None:
+    async def validate_scenario(self, caller: str, source: str, document: object) -> None:
         """Validate a parsed ChaosScenario. Raises the same errors as `validate_submission`."""
-        await self.read(caller, type(None), check_scenario, document, source)
+        await self.run_in_worker(caller, type(None), check_scenario, document, source)
 
-    async def text(self, caller: str, text: str) -> CheckAnswer:
+    async def validate_text(self, caller: str, text: str) -> CheckAnswer:
         """Validate YAML text, and return either its problems or its experiments."""
-        return await self.read(caller, CheckAnswer, checked, text)
+        return await self.run_in_worker(caller, CheckAnswer, check_text, text)
 
-    async def read(self, caller: str, result_type: type[T], function: Callable[..., T], *arguments: object) -> T:
+    async def run_in_worker(
+        self, caller: str, result_type: type[T], function: Callable[..., T], *arguments: object
+    ) -> T:
         """Call a module-level function in a worker process, and return its result or raise its error.
 
         The arguments must be plain data.
@@ -85,17 +89,17 @@ class Reader:
             Busy: The caller's earlier documents, or the load on the machine, delayed the call for too long.
             TooLarge: The worker exceeded its resource limits, or its result is larger than a command may be.
         """
-        caller_lock = self._turns.setdefault(caller, asyncio.Lock())
+        caller_lock = self._caller_locks.setdefault(caller, asyncio.Lock())
         try:
-            async with asyncio.timeout(limits.READING_TURN):
+            async with asyncio.timeout(limits.VALIDATION_QUEUE_TIMEOUT):
                 await caller_lock.acquire()
         except TimeoutError:
             raise Busy(
                 "this peer is still parsing other documents of yours", hint="try again, or use another peer"
             ) from None
         try:
-            async with asyncio.timeout(limits.READING_WAIT):
-                response = await _answer_to(
+            async with asyncio.timeout(limits.VALIDATION_TIMEOUT):
+                response = await _call_worker(
                     msgspec.json.encode([f"{function.__module__}:{function.__name__}", arguments])
                 )
         except TimeoutError:
@@ -104,87 +108,91 @@ class Reader:
             caller_lock.release()
         if not response:
             raise TooLarge(
-                f"found a document that takes more than {limits.READING_TIME} s of CPU time or "
-                f"{limits.READING_MEMORY >> 20} MiB to read, expected a simpler one"
+                f"found a document that takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "
+                f"{limits.VALIDATION_MEMORY_BYTES >> 20} MiB to read, expected a simpler one"
             )
-        if response.startswith(DEFECT):
+        if response.startswith(STATUS_INTERNAL_ERROR):
             log.error("a document could not be read: %s", response[1:].decode())
             raise RaftchaosError("the peer failed to read the document; its log has the details")
-        if response.startswith(BAD):
-            raise error_of_problem(response[1:])
+        if response.startswith(STATUS_INVALID):
+            raise error_from_problem(response[1:])
         return msgspec.json.decode(response[1:], type=result_type)
 
 
 # ---- code that runs in the main process
 
-_forker: tuple[starting.Process, socket.socket] | None = None
+_fork_server: tuple[starting.Process, socket.socket] | None = None
 """The fork server and the socket to it, which all pools in this process share."""
-_idle: Final[list[socket.socket]] = []
+_idle_workers: Final[list[socket.socket]] = []
 """The connections to workers that are ready for another document."""
 
 
 def prepare() -> None:
     """Start a worker ahead of the first document, without waiting for it."""
     with contextlib.suppress(OSError):  # The first document tries again and reports the error to its caller.
-        _idle.append(_forked())
+        _idle_workers.append(_spawn_worker())
 
 
-async def _answer_to(request: bytes) -> bytes:
+async def _call_worker(request: bytes) -> bytes:
     """Send a request to a worker and return its response, which is empty if the worker died."""
     loop = asyncio.get_running_loop()
     connection = None
     while connection is None:
-        connection = _idle.pop() if _idle else _forked()
+        connection = _idle_workers.pop() if _idle_workers else _spawn_worker()
         try:
-            await loop.sock_sendall(connection, len(request).to_bytes(SIZE) + request)
+            await loop.sock_sendall(connection, len(request).to_bytes(LENGTH_PREFIX_BYTES) + request)
         except ConnectionError:  # The worker was killed while it was idle.
             connection.close()
             connection = None
     response = bytearray()
     try:
-        while len(response) < SIZE or len(response) < SIZE + int.from_bytes(response[:SIZE]):
-            chunk = await loop.sock_recv(connection, _PIECE)
+        while len(response) < LENGTH_PREFIX_BYTES or len(response) < LENGTH_PREFIX_BYTES + int.from_bytes(
+            response[:LENGTH_PREFIX_BYTES]
+        ):
+            chunk = await loop.sock_recv(connection, _RECEIVE_BYTES)
             if not chunk:
                 return b""
             response += chunk
-        if len(_idle) < _KEPT:
-            _idle.append(connection)
+        if len(_idle_workers) < _MAX_IDLE_WORKERS:
+            _idle_workers.append(connection)
             connection = None
     except ConnectionError:
         return b""
     finally:
         if connection is not None:
             connection.close()
-    return bytes(response[SIZE:])
+    return bytes(response[LENGTH_PREFIX_BYTES:])
 
 
-def _forked() -> socket.socket:
+def _spawn_worker() -> socket.socket:
     """Fork a new worker and return the connection to it. Start the fork server first if it is not running."""
-    global _forker
+    global _fork_server
     connection, worker_end = socket.socketpair()
     connection.setblocking(False)
     with worker_end:
-        if _forker is not None:
-            process, control_socket = _forker
+        if _fork_server is not None:
+            process, control_socket = _fork_server
             with contextlib.suppress(ConnectionError):
-                socket.send_fds(control_socket, [GOOD], [worker_end.fileno()])
+                socket.send_fds(control_socket, [STATUS_OK], [worker_end.fileno()])
                 return connection
             control_socket.close()
             process.wait()
         control_socket, server_end = socket.socketpair()
         with server_end:
             server_fd = server_end.fileno()
-            command = starting.python("-m", "raftchaos.peer.reading", "--socket", str(server_fd))
-            process = starting.start(command, starting.sparse(), pass_fds=[server_fd], start_new_session=True)
-        _forker = process, control_socket
-        socket.send_fds(control_socket, [GOOD], [worker_end.fileno()])
+            command = starting.python_command("-m", "raftchaos.peer.reading", "--socket", str(server_fd))
+            process = starting.start(
+                command, starting.sandbox_environment(), pass_fds=[server_fd], start_new_session=True
+            )
+        _fork_server = process, control_socket
+        socket.send_fds(control_socket, [STATUS_OK], [worker_end.fileno()])
     return connection
 
 
 # ---- code that runs in a worker
 
 
-def submission(source: str, document: object, others: Sequence[object]) -> Submission:
+def resolve_submission(source: str, document: object, others: Sequence[object]) -> Submission:
     """Implement `ValidatorPool.validate_submission`."""
     check_size(len(msgspec.json.encode([document, others])), source)
     orchestration = parse_submission(document, source, others)
@@ -192,25 +200,26 @@ def submission(source: str, document: object, others: Sequence[object]) -> Submi
     if schedule_spec is None:
         return Submission(orchestration, None)
     first_step_only = replace(orchestration, steps=orchestration.steps[:1])
-    return Submission(orchestration, schedule_spec.of(first_step_only))
+    return Submission(orchestration, schedule_spec.to_schedule(first_step_only))
 
 
-def checked(text: str) -> CheckAnswer:
+def check_text(text: str) -> CheckAnswer:
     """Implement `ValidatorPool.validate_text`."""
     try:
-        documents = load_files([(_TEXT, text)])
+        documents = load_files([(_TEXT_SOURCE_NAME, text)])
     except InvalidDocument as error:
-        return CheckAnswer(tuple(_problem(problem) for problem in error.details["problems"]), ())
+        return CheckAnswer(tuple(_problem_view(problem) for problem in error.details["problems"]), ())
     previews = [
         PreviewBody(
-            dict(experiment.written), [dict(dependency.data) for dependency in documents_used(experiment, documents)]
+            dict(experiment.source_data),
+            [dict(dependency.data) for dependency in referenced_documents(experiment, documents)],
         )
-        for experiment in experiments(documents)
+        for experiment in top_level_experiments(documents)
     ]
     return CheckAnswer((), tuple(previews))
 
 
-def _problem(problem: Mapping[str, Any]) -> ProblemView:
+def _problem_view(problem: Mapping[str, Any]) -> ProblemView:
     return ProblemView(
         line=problem["line"] or 1,
         path=problem["path"],

@@ -20,14 +20,14 @@ from raftchaos.errors import Busy
 P = TypeVar("P")
 T = TypeVar("T")
 
-_PART: Final = 0.2
+_CPU_SHARE: Final = 0.2
 """The fraction of the main thread's time that all read-only callers may use together."""
-_AT_ONCE: Final = 0.5  # Callers may use this much CPU time in a burst before they have to wait.
+_BURST_SECONDS: Final = 0.5  # Callers may use this much CPU time in a burst before they have to wait.
 # Event streams keep using CPU time while requests wait, so the debt is capped to keep the wait finite.
-_MOST: Final = 2.5
+_MAX_DEBT_SECONDS: Final = 2.5
 
 
-class Look(Generic[T]):
+class SingleFlight(Generic[T]):
     """A read of the machine's state that concurrent callers share (request coalescing).
 
     However many callers there are, a revert that needs the same tools waits for only one read. A caller never gets the
@@ -35,20 +35,20 @@ class Look(Generic[T]):
     """
 
     def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
-        self._look = read
-        self._turn = asyncio.Lock()
-        self._newest: tuple[int, T] | None = None  # The start time and the result of the last read.
+        self._read = read
+        self._lock = asyncio.Lock()
+        self._latest: tuple[int, T] | None = None  # The start time and the result of the last read.
 
     async def __call__(self) -> T:
         """Return the result of a fresh read. The result is shared and must not be mutated."""
         called_at = time.monotonic_ns()
-        async with self._turn:
-            if self._newest is None or self._newest[0] <= called_at:
-                self._newest = time.monotonic_ns(), await self._look()
-            return self._newest[1]
+        async with self._lock:
+            if self._latest is None or self._latest[0] <= called_at:
+                self._latest = time.monotonic_ns(), await self._read()
+            return self._latest[1]
 
 
-def leaving(owners: Mapping[P, Hashable]) -> list[P]:
+def eviction_order(owners: Mapping[P, Hashable]) -> list[P]:
     """Return slots in the order in which to evict them.
 
     The owner with the most slots loses one first, starting with its least recently used slot.
@@ -64,7 +64,7 @@ def leaving(owners: Mapping[P, Hashable]) -> list[P]:
     return sorted(owners, key=lambda slot: -ranks[slot])
 
 
-class Places:
+class SlotPool:
     """A pool of scarce slots, such as event streams, with preemption.
 
     When the pool is full, a privileged caller preempts a read-only one. Among equals, the caller with the most slots
@@ -72,13 +72,13 @@ class Places:
     """
 
     def __init__(self) -> None:
-        self._held: dict[Callable[[], object], tuple[bool, str]] = {}
+        self._owners: dict[Callable[[], object], tuple[bool, str]] = {}
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._owners)
 
     @contextmanager
-    def taken(self, capacity: int, claimant: tuple[bool, str], on_preempt: Callable[[], object]) -> Iterator[None]:
+    def acquire(self, capacity: int, claimant: tuple[bool, str], on_preempt: Callable[[], object]) -> Iterator[None]:
         """Hold a slot for the duration of the block.
 
         Args:
@@ -89,100 +89,105 @@ class Places:
         Raises:
             Busy: The pool is full, and no slot can be preempted.
         """
-        if len(self._held) >= capacity:
+        if len(self._owners) >= capacity:
             self._preempt_for(claimant, capacity)
-        self._held[on_preempt] = claimant
+        self._owners[on_preempt] = claimant
         try:
             yield
         finally:
-            self._held.pop(on_preempt, None)
+            self._owners.pop(on_preempt, None)
 
     def _preempt_for(self, claimant: tuple[bool, str], capacity: int) -> None:
         """Free a slot whose owner has a lower priority than the claimant would have with one more slot."""
-        slot_counts = Counter(self._held.values())
+        slot_counts = Counter(self._owners.values())
         # Privilege counts first, and then holding fewer slots.
         claimant_priority = claimant[0], -slot_counts[claimant] - 1
-        for on_preempt in leaving(self._held):
-            owner = self._held[on_preempt]
+        for on_preempt in eviction_order(self._owners):
+            owner = self._owners[on_preempt]
             owner_priority = owner[0], -slot_counts[owner]
             if owner_priority < claimant_priority:
-                del self._held[on_preempt]
+                del self._owners[on_preempt]
                 on_preempt()
                 return
-        raise _busy(capacity)
+        raise _busy_error(capacity)
 
-    async def answer(self, capacity: int, claimant: tuple[bool, str], coroutine: Coroutine[Any, Any, T]) -> T:
+    async def run(self, capacity: int, claimant: tuple[bool, str], coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine while holding a slot. Raises Busy if no slot is available or the slot is preempted."""
         task = asyncio.ensure_future(coroutine)
         try:
-            with self.taken(capacity, claimant, task.cancel):
+            with self.acquire(capacity, claimant, task.cancel):
                 await asyncio.wait([task])
         finally:
             task.cancel()
         if task.cancelled():
-            raise _busy(capacity)
+            raise _busy_error(capacity)
         return task.result()
 
 
-def _busy(capacity: int) -> Busy:
+def _busy_error(capacity: int) -> Busy:
     message = f"this peer is already serving {capacity} requests of this kind, which is the maximum"
     return Busy(message, hint="try again when one of your requests has finished, or use another peer")
 
 
-class Times:
+class CpuBudget:
     """A leaky bucket that delays callers once they use more than their share of a thread's CPU time.
 
     It protects the main thread, on which a peer also renews its leases. Callers take turns: each has at most one
     request in the queue.
     """
 
-    def __init__(self, cpu_share: float = _PART, burst_seconds: float = _AT_ONCE) -> None:
-        self._part = cpu_share
-        self._at_once = burst_seconds
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+    def __init__(self, cpu_share: float = _CPU_SHARE, burst_seconds: float = _BURST_SECONDS) -> None:
+        self._cpu_share = cpu_share
+        self._burst_seconds = burst_seconds
+        self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._queue = asyncio.Lock()
-        self._seconds = 0.0
-        self._at = time.monotonic()
+        self._debt_seconds = 0.0
+        self._updated_at = time.monotonic()
 
-    async def fair(self, caller: str, awaitable: Awaitable[T]) -> T:
+    async def run(self, caller: str, awaitable: Awaitable[T]) -> T:
         """Wait for the caller's turn, then await the awaitable and charge its CPU time to the budget."""
-        async with self._turns.setdefault(caller, asyncio.Lock()), self._queue:
-            await self._rest()
-        return await _Measured(awaitable, self)
+        async with self._caller_locks.setdefault(caller, asyncio.Lock()), self._queue:
+            await self._wait_for_budget()
+        return await _MeteredAwaitable(awaitable, self)
 
-    async def aside(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
+    async def run_in_thread(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
         """Run a slow function in the callers' worker thread, and charge its CPU time to the budget.
 
         Each caller has one call at a time, and privileged callers do not wait for the budget. All callers share a
         single thread, so they never delay the peer's own threaded work, such as saving a halt.
         """
         is_privileged, caller = claimant
-        async with self._turns.setdefault(caller, asyncio.Lock()), nullcontext() if is_privileged else self._queue:
+        async with (
+            self._caller_locks.setdefault(caller, asyncio.Lock()),
+            nullcontext() if is_privileged else self._queue,
+        ):
             if not is_privileged:
-                await self._rest()
-            cpu_seconds, result = await asyncio.get_running_loop().run_in_executor(_THREAD, _timed, function, arguments)
-            self.used(cpu_seconds)
+                await self._wait_for_budget()
+            cpu_seconds, result = await asyncio.get_running_loop().run_in_executor(
+                _WORKER_THREAD, _call_with_cpu_time, function, arguments
+            )
+            self.charge(cpu_seconds)
             return result
 
-    async def _rest(self) -> None:
-        if (excess_seconds := self.used() - self._at_once) > 0:
-            await asyncio.sleep(excess_seconds / self._part)
+    async def _wait_for_budget(self) -> None:
+        if (excess_seconds := self.charge() - self._burst_seconds) > 0:
+            await asyncio.sleep(excess_seconds / self._cpu_share)
 
-    def used(self, cpu_seconds: float = 0.0) -> float:
+    def charge(self, cpu_seconds: float = 0.0) -> float:
         """Add CPU seconds to the debt, which drains at the rate of the share, and return the new debt."""
         now = time.monotonic()
-        remaining_debt = max(self._seconds - self._part * (now - self._at), 0.0)
-        self._seconds = min(remaining_debt + cpu_seconds, _MOST)
-        self._at = now
-        return self._seconds
+        remaining_debt = max(self._debt_seconds - self._cpu_share * (now - self._updated_at), 0.0)
+        self._debt_seconds = min(remaining_debt + cpu_seconds, _MAX_DEBT_SECONDS)
+        self._updated_at = now
+        return self._debt_seconds
 
 
-class _Measured(Generic[T]):
+class _MeteredAwaitable(Generic[T]):
     """A wrapper that charges the CPU time of each step of an awaitable to a budget."""
 
-    def __init__(self, inner: Awaitable[T], budget: Times) -> None:
+    def __init__(self, inner: Awaitable[T], budget: CpuBudget) -> None:
         self._inner = inner.__await__()
-        self._times = budget
+        self._budget = budget
 
     def __await__(self) -> Generator[Any, Any, T]:
         resume = self._inner.send
@@ -194,7 +199,7 @@ class _Measured(Generic[T]):
             except StopIteration as stop:
                 return stop.value  # type: ignore[no-any-return]
             finally:
-                self._times.used(time.thread_time() - started_at)
+                self._budget.charge(time.thread_time() - started_at)
             try:
                 resume_value = yield yielded
                 resume = self._inner.send
@@ -203,12 +208,12 @@ class _Measured(Generic[T]):
                 resume = self._inner.throw
 
 
-def _timed(function: Callable[..., T], arguments: tuple[Any, ...]) -> tuple[float, T]:
+def _call_with_cpu_time(function: Callable[..., T], arguments: tuple[Any, ...]) -> tuple[float, T]:
     started_at = time.thread_time()
     result = function(*arguments)
     return time.thread_time() - started_at, result
 
 
-_THREAD: Final = ThreadPoolExecutor(1, "callers")
-ASIDE: Final = Times()
+_WORKER_THREAD: Final = ThreadPoolExecutor(1, "callers")
+WORKER_THREAD_BUDGET: Final = CpuBudget()
 """The budget of the worker thread, which holds the GIL and so stalls the main thread while it computes."""

@@ -23,7 +23,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from raftchaos.errors import DataCorrupt, Refused, UsageError
 from raftchaos.identity.subjects import ORGANIZATION, PEER, SCHEME, Subject
 
-ALWAYS: Final = (
+UNLIMITED_VALIDITY: Final = (
     datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC),
     datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC),
 )
@@ -32,11 +32,13 @@ ALWAYS: Final = (
 A CA is valid until it is replaced, however wrong the clock of the machine that created it was.
 """
 # Certificates are backdated, because a client's clock may be behind and the signer's ahead.
-BACKDATED: Final = 30 * 24 * 3600.0
-RENEW_AFTER: Final = 0.5  # A certificate is renewed after this fraction of its lifetime.
-HOSTS: Final = 16
-_HOST: Final = 253  # See RFC 1035.
-_LABELS: Final = re.compile(r"(?:[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?(?:\.(?!$)|$))+", re.ASCII | re.IGNORECASE)
+BACKDATE_SECONDS: Final = 30 * 24 * 3600.0
+RENEWAL_FRACTION: Final = 0.5  # A certificate is renewed after this fraction of its lifetime.
+MAX_HOST_NAMES: Final = 16
+_MAX_HOST_NAME_LENGTH: Final = 253  # See RFC 1035.
+_HOST_NAME_PATTERN: Final = re.compile(
+    r"(?:[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?(?:\.(?!$)|$))+", re.ASCII | re.IGNORECASE
+)
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
@@ -44,7 +46,7 @@ def new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
-def key_bytes(key: ec.EllipticCurvePrivateKey) -> bytes:
+def key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     """Serialize a private key as unencrypted PEM (PKCS #8). Only the file's permissions protect it."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -62,14 +64,14 @@ def load_key(pem: bytes, source: str) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def request_for(key: ec.EllipticCurvePrivateKey, name: str) -> bytes:
+def create_csr(key: ec.EllipticCurvePrivateKey, name: str) -> bytes:
     """Create a certificate signing request (PKCS #10, PEM). Signers use only its public key."""
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     csr = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, hashes.SHA256())
     return csr.public_bytes(serialization.Encoding.PEM)
 
 
-def key_of_request(request: bytes) -> ec.EllipticCurvePublicKey:
+def public_key_from_csr(request: bytes) -> ec.EllipticCurvePublicKey:
     """Verify a certificate signing request (PEM) and return its public key. Raises UsageError if it is invalid."""
     try:
         csr = x509.load_pem_x509_csr(request)
@@ -86,7 +88,7 @@ def key_of_request(request: bytes) -> ec.EllipticCurvePublicKey:
     return public_key
 
 
-def digest_of_key(key: ec.EllipticCurvePublicKey) -> str:
+def public_key_digest(key: ec.EllipticCurvePublicKey) -> str:
     """Return the hexadecimal SHA-256 digest of a public key (SubjectPublicKeyInfo, DER)."""
     key_format = serialization.PublicFormat.SubjectPublicKeyInfo
     return hashlib.sha256(key.public_bytes(serialization.Encoding.DER, key_format)).hexdigest()
@@ -96,7 +98,7 @@ def check_chain(
     chain: str, subject: Subject, key: ec.EllipticCurvePublicKey, trusted: Sequence[x509.Certificate]
 ) -> None:
     """Raise Refused unless a chain (PEM) is for this subject and key, and is signed by a trusted CA."""
-    certificates = split(chain.encode(), "the certificate")
+    certificates = load_certificates(chain.encode(), "the certificate")
     if len(certificates) < 2 or certificates[1] not in trusted:
         raise Refused("the certificate is not signed by a CA that is trusted here")
     leaf = certificates[0]
@@ -112,12 +114,12 @@ def check_chain(
         raise Refused("the certificate is for another peer, or for another key")
 
 
-def fingerprint(certificate: bytes) -> str:
+def der_fingerprint(certificate: bytes) -> str:
     """Return the hexadecimal SHA-256 fingerprint of a DER-encoded certificate."""
     return hashlib.sha256(certificate).hexdigest()
 
 
-def split(pem: bytes, source: str = "the file") -> list[x509.Certificate]:
+def load_certificates(pem: bytes, source: str = "the file") -> list[x509.Certificate]:
     """Parse all certificates in PEM data. Raises DataCorrupt if there is none or one is invalid."""
     try:
         certificates = x509.load_pem_x509_certificates(pem)
@@ -126,14 +128,14 @@ def split(pem: bytes, source: str = "the file") -> list[x509.Certificate]:
     return certificates
 
 
-def pem_of(certificate: x509.Certificate) -> bytes:
+def certificate_to_pem(certificate: x509.Certificate) -> bytes:
     """Serialize a certificate as PEM."""
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
 def fingerprint_of(certificate: x509.Certificate) -> str:
     """Return the hexadecimal SHA-256 fingerprint of a certificate."""
-    return fingerprint(certificate.public_bytes(serialization.Encoding.DER))
+    return der_fingerprint(certificate.public_bytes(serialization.Encoding.DER))
 
 
 def cluster_of(certificate: x509.Certificate) -> str | None:
@@ -148,43 +150,44 @@ def cluster_of(certificate: x509.Certificate) -> str | None:
 class Validity:
     """The validity period of a certificate, in seconds since the Unix epoch."""
 
-    begins: float
-    ends: float
+    not_before: float
+    not_after: float
 
-    def renewal_due(self, now: float) -> bool:
+    def is_renewal_due(self, now: float) -> bool:
         """Return whether half of the lifetime has passed, or the certificate is not valid yet.
 
         The latter means that a clock was wrong when the certificate was issued, or is wrong now.
         """
-        lifetime = self.ends - self.begins - BACKDATED
-        renew_at = self.begins + BACKDATED + lifetime * RENEW_AFTER
-        return not self.begins <= now < renew_at
+        lifetime = self.not_after - self.not_before - BACKDATE_SECONDS
+        renew_at = self.not_before + BACKDATE_SECONDS + lifetime * RENEWAL_FRACTION
+        return not self.not_before <= now < renew_at
 
-    def problem(self, now: float, holder: str) -> str | None:
+    def invalid_reason(self, now: float, holder: str) -> str | None:
         """Return why the certificate of `holder` is not valid at the local time `now`, or None if it is valid."""
-        if self.begins <= now < self.ends:
+        if self.not_before <= now < self.not_after:
             return None
-        state = "not valid yet" if now < self.begins else "expired"
+        state = "not valid yet" if now < self.not_before else "expired"
         return (
-            f"the certificate of {holder} is {state}: it is valid from {_time(self.begins)} to {_time(self.ends)}, "
-            f"and this machine's clock says {_time(now)}"
+            f"the certificate of {holder} is {state}: "
+            f"it is valid from {_format_time(self.not_before)} to {_format_time(self.not_after)}, "
+            f"and this machine's clock says {_format_time(now)}"
         )
 
 
-def validity(certificate: x509.Certificate) -> Validity:
+def validity_of(certificate: x509.Certificate) -> Validity:
     """Return the validity period of a certificate."""
     return Validity(certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp())
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class CertificateAuthority:
     """A CA with its private key."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
 
     @classmethod
-    def create(cls, cluster: str) -> Authority:
+    def create(cls, cluster: str) -> CertificateAuthority:
         """Create a CA for a cluster. It never expires."""
         key = new_key()
         name = x509.Name(
@@ -206,7 +209,7 @@ class Authority:
             decipher_only=False,
         )
         builder = (
-            _builder(name, name, key.public_key(), ALWAYS)
+            _builder(name, name, key.public_key(), UNLIMITED_VALIDITY)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(usage, critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -214,7 +217,7 @@ class Authority:
         return cls(builder.sign(key, hashes.SHA256()), key)
 
     @classmethod
-    def load(cls, certificate: x509.Certificate, key: bytes, source: str) -> Authority:
+    def load(cls, certificate: x509.Certificate, key: bytes, source: str) -> CertificateAuthority:
         """Combine a CA certificate with its private key (PEM). Raises DataCorrupt if they do not match."""
         private_key = load_key(key, source)
         if private_key.public_key() != certificate.public_key():
@@ -237,16 +240,16 @@ class Authority:
             UsageError: The request is invalid.
             Refused: The subject belongs to another cluster.
         """
-        public_key = key_of_request(request)
+        public_key = public_key_from_csr(request)
         if subject.cluster != self.cluster:
             raise Refused(f"the CA belongs to cluster {self.cluster}")
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
         alt_names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(subject.uri)]
         if subject.kind == PEER:
             usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
-            alt_names += host_names([*subject.names, *hosts])
+            alt_names += subject_alt_names([*subject.names, *hosts])
         common_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject.names[0])])
-        period = _moment(now - BACKDATED), _moment(now + seconds)
+        period = _to_datetime(now - BACKDATE_SECONDS), _to_datetime(now + seconds)
         builder = (
             _builder(common_name, self.certificate.subject, public_key, period)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -254,7 +257,7 @@ class Authority:
             .add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
         )
-        return pem_of(builder.sign(self.key, hashes.SHA256())) + pem_of(self.certificate)
+        return certificate_to_pem(builder.sign(self.key, hashes.SHA256())) + certificate_to_pem(self.certificate)
 
     @property
     def cluster(self) -> str | None:
@@ -262,8 +265,8 @@ class Authority:
         return cluster_of(self.certificate)
 
 
-def self_signed(
-    hosts: Sequence[str], *, now: float = 0.0, seconds: float = math.inf, authority: Authority | None = None
+def create_server_certificate(
+    hosts: Sequence[str], *, now: float = 0.0, seconds: float = math.inf, authority: CertificateAuthority | None = None
 ) -> tuple[bytes, bytes]:
     """Create a key and a server certificate for these hosts, and return both as PEM.
 
@@ -275,21 +278,25 @@ def self_signed(
     """
     key = new_key()
     # OpenSSL looks up trusted certificates by name, so each name must be unique.
-    key_id = digest_of_key(key.public_key())[:16]
+    key_id = public_key_digest(key.public_key())[:16]
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"raftchaos {key_id}")])
     issuer = name if authority is None else authority.certificate.subject
     signer = key if authority is None else authority.key
-    period = ALWAYS if seconds == math.inf else (_moment(now - BACKDATED), _moment(now + seconds))
+    period = (
+        UNLIMITED_VALIDITY
+        if seconds == math.inf
+        else (_to_datetime(now - BACKDATE_SECONDS), _to_datetime(now + seconds))
+    )
     builder = (
         _builder(name, issuer, key.public_key(), period)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.SubjectAlternativeName(host_names(hosts)), critical=False)
+        .add_extension(x509.SubjectAlternativeName(subject_alt_names(hosts)), critical=False)
     )
     if authority is not None:
         authority_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
         builder = builder.add_extension(authority_key_id, critical=False)
-    return key_bytes(key), pem_of(builder.sign(signer, hashes.SHA256()))
+    return key_to_pem(key), certificate_to_pem(builder.sign(signer, hashes.SHA256()))
 
 
 def _builder(
@@ -309,25 +316,25 @@ def _builder(
     )
 
 
-def host_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
+def subject_alt_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
     """Convert hosts to subject alternative names. Raises UsageError if there are too many or one is invalid."""
-    if len(hosts) > HOSTS:
-        raise UsageError(f"found {len(hosts)} host names, expected at most {HOSTS}")
-    return [_general(host) for host in dict.fromkeys(hosts)]
+    if len(hosts) > MAX_HOST_NAMES:
+        raise UsageError(f"found {len(hosts)} host names, expected at most {MAX_HOST_NAMES}")
+    return [_general_name(host) for host in dict.fromkeys(hosts)]
 
 
-def _general(host: str) -> x509.GeneralName:
+def _general_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
-        if len(host) <= _HOST and _LABELS.fullmatch(host):
+        if len(host) <= _MAX_HOST_NAME_LENGTH and _HOST_NAME_PATTERN.fullmatch(host):
             return x509.DNSName(host)
     raise UsageError(f"found {host[:80]!r}, expected a host name or an address")
 
 
-def _moment(seconds: float) -> datetime.datetime:
+def _to_datetime(seconds: float) -> datetime.datetime:
     return datetime.datetime.fromtimestamp(int(seconds), datetime.UTC)
 
 
-def _time(seconds: float) -> str:
+def _format_time(seconds: float) -> str:
     return datetime.datetime.fromtimestamp(seconds, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -7,13 +7,13 @@ import ssl
 from typing import Any, Final
 
 from raftchaos.errors import Refused, Unreachable
-from raftchaos.identity.certificates import fingerprint
-from raftchaos.identity.tls import explain
+from raftchaos.identity.certificates import der_fingerprint
+from raftchaos.identity.tls import explain_tls_error
 
-HANDSHAKE: Final = 5.0
+HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
 
 
-async def authority_of(host: str, port: int, expected_fingerprint: str, *, now: float) -> bytes:
+async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, now: float) -> bytes:
     """Return the CA certificate (PEM) with the expected fingerprint from the chain that a server presents.
 
     Nothing but the TLS handshake is sent to the server.
@@ -27,17 +27,17 @@ async def authority_of(host: str, port: int, expected_fingerprint: str, *, now: 
     context.verify_mode = ssl.CERT_NONE  # The fingerprint is checked below, and no data is sent.
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
-        async with asyncio.timeout(HANDSHAKE):
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_SECONDS):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except (OSError, TimeoutError) as error:
-        reason = explain(error, now) or getattr(error, "strerror", None) or "no response in time"
+        reason = explain_tls_error(error, now) or getattr(error, "strerror", None) or "no response in time"
         raise Unreachable(f"{host}:{port}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
-        chain = _chain(writer.get_extra_info("ssl_object"))
+        chain = _unverified_chain(writer.get_extra_info("ssl_object"))
     finally:
         writer.transport.abort()
     for certificate in chain:
-        if fingerprint(certificate) == expected_fingerprint:
+        if der_fingerprint(certificate) == expected_fingerprint:
             return ssl.DER_cert_to_PEM_cert(certificate).encode()
     raise Refused(
         f"{host}:{port} does not belong to the cluster of the token: it has no CA with the fingerprint "
@@ -47,7 +47,7 @@ async def authority_of(host: str, port: int, expected_fingerprint: str, *, now: 
     )
 
 
-def _chain(connection: Any) -> list[bytes]:
+def _unverified_chain(connection: Any) -> list[bytes]:
     """Return all certificates that the server sent, as DER. The method for this is private before Python 3.13."""
     get_chain = getattr(connection, "get_unverified_chain", None) or connection._sslobj.get_unverified_chain
     chain = get_chain() or []

@@ -14,25 +14,25 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import DataCorrupt, MachineUnusable
-from raftchaos.files import write_new
-from raftchaos.identity.certificates import key_bytes, load_key, pem_of, split
-from raftchaos.identity.stand_in import PROBLEMS, stand_in
-from raftchaos.identity.tls_termination import wrong
+from raftchaos.errors import DataCorrupt, HostEnvironmentError
+from raftchaos.files import write_synced
+from raftchaos.identity.certificates import certificate_to_pem, key_to_pem, load_certificates, load_key
+from raftchaos.identity.stand_in import CERTIFICATE_DEFECTS, ensure_host_certificates
+from raftchaos.identity.tls_termination import defective_certificate_path
 
-TRUSTED: Final = "trusted"
+TRUSTED_DIRECTORY: Final = "trusted"
 """The directory in the volume that the application mounts."""
-_KEYS: Final = "keys"
+_KEYS_DIRECTORY: Final = "keys"
 """The directory in the volume that only the peer reads."""
-_SERVICES: Final = "authorities"
+_UPSTREAM_CA_FILE: Final = "authorities"
 """The file in the keys directory that holds the CAs of the real services."""
-_LARGEST: Final = 1024 * 1024
-_CHAIN: Final = 8 * 1024  # The limit for a key together with its certificates.
-_BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
-_KEY: Final = 256  # This is enough for an EC P-256 key.
+_MAX_CA_FILE_BYTES: Final = 1024 * 1024
+_MAX_CHAIN_BYTES: Final = 8 * 1024  # The limit for a key together with its certificates.
+_PEM_CERTIFICATE_HEADER: Final = b"-----BEGIN CERTIFICATE-----"
+_MAX_KEY_BYTES: Final = 256  # This is enough for an EC P-256 key.
 
 
-def make(volume: Path, hosts: Sequence[str], authorities: bytes) -> bytes:
+def create_in_volume(volume: Path, hosts: Sequence[str], authorities: bytes) -> bytes:
     """Create new keys and certificates for these hosts, and return the certificates to trust (PEM).
 
     Args:
@@ -42,26 +42,30 @@ def make(volume: Path, hosts: Sequence[str], authorities: bytes) -> bytes:
         HostEnvironmentError: The volume cannot be written.
         UsageError: A host name is invalid.
     """
-    keys_dir = volume / _KEYS
+    keys_dir = volume / _KEYS_DIRECTORY
     shutil.rmtree(keys_dir, ignore_errors=True)
-    trusted = "".join(stand_in(keys_dir, host)[1] for host in hosts)
+    trusted = "".join(ensure_host_certificates(keys_dir, host)[1] for host in hosts)
     try:
-        write_new(keys_dir / _SERVICES, authorities)
+        write_synced(keys_dir / _UPSTREAM_CA_FILE, authorities)
     except OSError as error:
-        raise MachineUnusable(f"cannot write to {keys_dir}: {error.strerror}") from None
+        raise HostEnvironmentError(f"cannot write to {keys_dir}: {error.strerror}") from None
     return trusted.encode()
 
 
-def read(volume: Path, host: str) -> dict[str, bytes]:
+def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
     """Return the content of a host's files in a pod's volume by name, or an empty dict if any is missing.
 
     The pod controls the volume, so symbolic links are not followed: one could point to a key of this peer.
     """
     host_file = Path(f"{host}.pem")
-    names = [_SERVICES, host_file.name, *(wrong(host_file, problem).name for problem in PROBLEMS)]
+    names = [
+        _UPSTREAM_CA_FILE,
+        host_file.name,
+        *(defective_certificate_path(host_file, problem).name for problem in CERTIFICATE_DEFECTS),
+    ]
     contents = {}
     with contextlib.suppress(OSError, DataCorrupt), contextlib.ExitStack() as stack:
-        directory_fd = os.open(volume / _KEYS, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        directory_fd = os.open(volume / _KEYS_DIRECTORY, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         stack.callback(os.close, directory_fd)
         for name in names:
             # O_PATH does not open the file itself, which might be a device.
@@ -69,20 +73,24 @@ def read(volume: Path, host: str) -> dict[str, bytes]:
             stack.callback(os.close, path_fd)
             if stat.S_ISREG(os.fstat(path_fd).st_mode):
                 with open(f"/proc/self/fd/{path_fd}", "rb") as file:
-                    contents[name] = file.read(_LARGEST) if name == _SERVICES else _anew(file.read(_CHAIN))
+                    contents[name] = (
+                        file.read(_MAX_CA_FILE_BYTES)
+                        if name == _UPSTREAM_CA_FILE
+                        else _sanitize_pem(file.read(_MAX_CHAIN_BYTES))
+                    )
     return contents if len(contents) == len(names) else {}
 
 
-def _anew(pem: bytes) -> bytes:
+def _sanitize_pem(pem: bytes) -> bytes:
     """Re-encode a key and its certificates, accepting only a small, unencrypted EC key. Raises DataCorrupt.
 
     One process loads the keys of all pods on a node, and a huge or encrypted key could stall it for minutes.
     """
-    key_pem = pem.partition(_BEGIN)[0][:_KEY]
-    return key_bytes(load_key(key_pem, "the file")) + b"".join(map(pem_of, split(pem)))
+    key_pem = pem.partition(_PEM_CERTIFICATE_HEADER)[0][:_MAX_KEY_BYTES]
+    return key_to_pem(load_key(key_pem, "the file")) + b"".join(map(certificate_to_pem, load_certificates(pem)))
 
 
-def keep(files: dict[str, bytes], host: str, folder: Path) -> tuple[str, str, str]:
+def copy_to_peer(files: dict[str, bytes], host: str, folder: Path) -> tuple[str, str, str]:
     """Write the result of `read_from_volume` to a directory of this peer, where the pod cannot change it.
 
     Returns the paths of the certificate, its key, and the CAs of the real host. Raises OSError.
@@ -92,4 +100,4 @@ def keep(files: dict[str, bytes], host: str, folder: Path) -> tuple[str, str, st
         with open(folder / name, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(content)
     host_file = str(folder / f"{host}.pem")
-    return host_file, host_file, str(folder / _SERVICES)
+    return host_file, host_file, str(folder / _UPSTREAM_CA_FILE)

@@ -7,33 +7,33 @@ import shlex
 import stat
 from pathlib import Path
 
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 
 
-def check_private(file: Path) -> None:
+def check_private_file(file: Path) -> None:
     """Raise HostEnvironmentError, with a command that fixes it, if other users can read or write a file."""
-    _check(file, 0o600)
+    _check_permissions(file, 0o600)
 
 
-def check_folder(folder: Path) -> None:
+def check_private_directory(folder: Path) -> None:
     """Raise HostEnvironmentError, with a command that fixes it, if other users can access a directory."""
-    _check(folder, 0o700)
+    _check_permissions(folder, 0o700)
 
 
-def check_writers(folder: Path) -> None:
+def check_directory_writers(folder: Path) -> None:
     """Raise HostEnvironmentError, with a command that fixes it, if other users can write to a directory."""
-    _check(folder, 0o700, forbidden_bits=0o022)
+    _check_permissions(folder, 0o700, forbidden_bits=0o022)
 
 
-def _check(path: Path, expected_mode: int, forbidden_bits: int = 0o077) -> None:
+def _check_permissions(path: Path, expected_mode: int, forbidden_bits: int = 0o077) -> None:
     try:
         status = os.stat(path)
     except OSError as error:
-        raise MachineUnusable(f"cannot inspect {path}: {error.strerror}") from error
+        raise HostEnvironmentError(f"cannot inspect {path}: {error.strerror}") from error
     mode = stat.S_IMODE(status.st_mode)
     quoted_path = shlex.quote(str(path))
     if status.st_uid not in (os.geteuid(), 0):
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"{path} belongs to user {status.st_uid}, expected {os.geteuid()}",
             hint=f"run this as user {status.st_uid}, or: chown {os.geteuid()} {quoted_path}",
         )
@@ -41,7 +41,7 @@ def _check(path: Path, expected_mode: int, forbidden_bits: int = 0o077) -> None:
         # Kubernetes mounts a Secret with an fsGroup as owned by root and readable by the group.
         forbidden_bits &= ~stat.S_IRGRP
     if mode & forbidden_bits:
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"{path} holds secrets and has the mode {mode:04o}, expected {expected_mode:04o}: "
             "others may read or replace it",
             hint=f"chmod {expected_mode:o} {quoted_path}",

@@ -9,36 +9,41 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import write_atomically
-from raftchaos.identity.certificates import Authority, pem_of, self_signed, split
-from raftchaos.identity.private import check_folder, check_private
-from raftchaos.identity.tls_termination import wrong
+from raftchaos.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    create_server_certificate,
+    load_certificates,
+)
+from raftchaos.identity.private import check_private_directory, check_private_file
+from raftchaos.identity.tls_termination import defective_certificate_path
 
-_TRUSTED: Final = ("", "expired", "wrongName")
+_TRUSTED_DEFECTS: Final = ("", "expired", "wrongName")
 """The defects of the certificates that programs trust. The empty string stands for the valid certificate.
 
 Programs must trust these defective certificates, or they would only report an unknown authority.
 """
-_OTHERS: Final = ("unknownAuthority", "incompleteChain")
-PROBLEMS: Final = (*_TRUSTED[1:], *_OTHERS)
+_UNTRUSTED_DEFECTS: Final = ("unknownAuthority", "incompleteChain")
+CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS[1:], *_UNTRUSTED_DEFECTS)
 """All defects. Their certificates are stored next to the host's valid one."""
 _PAST_TIMESTAMP: Final = 1.6e9  # September 2020
 
 
-def _made(host: str, defect: str) -> bytes:
+def _create_pem(host: str, defect: str) -> bytes:
     """Return a new key and a certificate with this defect as PEM, plus its issuer if clients may know it."""
     if defect not in ("expired", "incompleteChain"):
-        return b"".join(self_signed(["another-host.invalid" if defect == "wrongName" else host]))
-    authority = Authority.create(f"{defect} {host}")  # The CA's key is never stored.
+        return b"".join(create_server_certificate(["another-host.invalid" if defect == "wrongName" else host]))
+    authority = CertificateAuthority.create(f"{defect} {host}")  # The CA's key is never stored.
     if defect == "incompleteChain":
-        return b"".join(self_signed([host], authority=authority))
+        return b"".join(create_server_certificate([host], authority=authority))
     # The expired certificate needs a CA, because Java ignores the dates of a certificate that it trusts directly.
-    key, certificate = self_signed([host], now=_PAST_TIMESTAMP, seconds=0, authority=authority)
-    return key + certificate + pem_of(authority.certificate)
+    key, certificate = create_server_certificate([host], now=_PAST_TIMESTAMP, seconds=0, authority=authority)
+    return key + certificate + certificate_to_pem(authority.certificate)
 
 
-def stand_in(folder: Path, host: str) -> tuple[Path, str]:
+def ensure_host_certificates(folder: Path, host: str) -> tuple[Path, str]:
     """Create a host's certificates unless they exist.
 
     Returns the file with the valid certificate and its key, and the certificates to trust (PEM).
@@ -52,14 +57,14 @@ def stand_in(folder: Path, host: str) -> tuple[Path, str]:
     current_file = host_file
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        check_folder(folder)
-        for defect in (*_TRUSTED, *_OTHERS):
-            current_file = wrong(host_file, defect) if defect else host_file
+        check_private_directory(folder)
+        for defect in (*_TRUSTED_DEFECTS, *_UNTRUSTED_DEFECTS):
+            current_file = defective_certificate_path(host_file, defect) if defect else host_file
             if not current_file.exists():
-                write_atomically(current_file, _made(host.lower(), defect))
-            check_private(current_file)
-            if defect in _TRUSTED:
-                trusted += pem_of(split(current_file.read_bytes(), str(current_file))[-1])
+                write_atomically(current_file, _create_pem(host.lower(), defect))
+            check_private_file(current_file)
+            if defect in _TRUSTED_DEFECTS:
+                trusted += certificate_to_pem(load_certificates(current_file.read_bytes(), str(current_file))[-1])
     except OSError as error:
-        raise MachineUnusable(f"cannot use {current_file}: {error.strerror}") from error
+        raise HostEnvironmentError(f"cannot use {current_file}: {error.strerror}") from error
     return host_file, trusted.decode()

@@ -10,7 +10,7 @@ SCHEME: Final = "raftchaos://"
 ORGANIZATION: Final = "raftchaos"
 """The organization name of the CAs that raftchaos creates. Such a CA signs for only one cluster."""
 PEER: Final = "peer"
-KINDS: Final = frozenset({PEER, "viewer", "operator", "admin"})
+SUBJECT_KINDS: Final = frozenset({PEER, "viewer", "operator", "admin"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,12 +33,12 @@ class Subject:
         return f"{SCHEME}{self.cluster}/{self.kind}/{self.names[0]}/{self.id}"
 
 
-def parse(uri: str) -> Subject | None:
+def parse_subject_uri(uri: str) -> Subject | None:
     """Parse a subject URI, or return None if it does not have the format that raftchaos writes."""
     if not uri.startswith(SCHEME):
         return None
     parts = uri.removeprefix(SCHEME).split("/")
-    if len(parts) != 4 or not all(parts) or parts[1] not in KINDS:
+    if len(parts) != 4 or not all(parts) or parts[1] not in SUBJECT_KINDS:
         return None
     return Subject(parts[0], parts[1], (parts[2],), parts[3])
 
@@ -54,12 +54,12 @@ def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
     names = certificate.get("subjectAltName", ())
     uris = [value for kind, value in names if kind == "URI" and value.startswith(SCHEME)]
     if uris:
-        return parse(uris[0]) if len(uris) == 1 else None
+        return parse_subject_uri(uris[0]) if len(uris) == 1 else None
     hosts = tuple(value for kind, value in names if kind == "DNS")
     return Subject("", PEER, hosts) if hosts else None
 
 
-def misnamed(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str | None:
+def peer_mismatch(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str | None:
     """Return why a subject may not act as the given peer, or None if it may.
 
     If `directory` is None, any data directory is accepted.

@@ -12,16 +12,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.errors import MachineUnusable
-from raftchaos.identity.subjects import ORGANIZATION, misnamed, subject_of
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.identity.subjects import ORGANIZATION, peer_mismatch, subject_of
 
-_CLUSTER_CA: Final = (("organizationName", ORGANIZATION),)
-_NO_CHECK_TIME: Final = 0x20_0000  # The `ssl` module does not export this OpenSSL flag.
+_CLUSTER_CA_ATTRIBUTE: Final = (("organizationName", ORGANIZATION),)
+_X509_V_FLAG_NO_CHECK_TIME: Final = 0x20_0000  # The `ssl` module does not export this OpenSSL flag.
 # These are OpenSSL's verification error codes.
-_CLOCK: Final = {9: "not valid yet", 10: "expired"}
-_HOSTNAME: Final = 62
-_NO_TLS: Final = "it does not speak TLS: it runs with --insecure, or is not raftchaos"
-_REASONS: Final = (
+_DATE_ERRORS: Final = {9: "not valid yet", 10: "expired"}
+_HOSTNAME_MISMATCH_CODE: Final = 62
+_NO_TLS_EXPLANATION: Final = "it does not speak TLS: it runs with --insecure, or is not raftchaos"
+_EXPLANATIONS: Final = (
     (
         "EXPIRED",
         "the other side says that our certificate has expired; this machine's clock says {clock}: compare clocks",
@@ -29,14 +29,14 @@ _REASONS: Final = (
     ("BAD_CERTIFICATE", "the other side refuses our certificate; if it is new, compare clocks: this one says {clock}"),
     ("UNKNOWN_CA", "the other side does not trust the CA of our certificate: it belongs to another cluster"),
     ("CERTIFICATE_REQUIRED", "the other side requires a certificate"),
-    ("WRONG_VERSION", _NO_TLS),
-    ("RECORD_LAYER", _NO_TLS),
-    ("HTTP_REQUEST", _NO_TLS),
+    ("WRONG_VERSION", _NO_TLS_EXPLANATION),
+    ("RECORD_LAYER", _NO_TLS_EXPLANATION),
+    ("HTTP_REQUEST", _NO_TLS_EXPLANATION),
 )
 """The explanations for an SSLError without a verification code, each with a substring of the error's reason."""
 
 
-def _context(protocol: int, authorities: bytes, chain: Path | None, key: Path | None) -> ssl.SSLContext:
+def _create_context(protocol: int, authorities: bytes, chain: Path | None, key: Path | None) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
@@ -44,7 +44,7 @@ def _context(protocol: int, authorities: bytes, chain: Path | None, key: Path | 
         if chain is not None:
             context.load_cert_chain(chain, key)
     except (ssl.SSLError, OSError, ValueError) as error:
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"the certificate {chain or ''} cannot be used: {getattr(error, 'reason', None) or error}",
             hint="check that the key belongs to the certificate, and that both are PEM",
         ) from None
@@ -53,7 +53,7 @@ def _context(protocol: int, authorities: bytes, chain: Path | None, key: Path | 
 
 def server_context(authorities: bytes, chain: Path, key: Path | None = None, *, required: bool) -> ssl.SSLContext:
     """Create the context for a listening port. `required` says whether clients must present a certificate."""
-    context = _context(ssl.PROTOCOL_TLS_SERVER, authorities, chain, key)
+    context = _create_context(ssl.PROTOCOL_TLS_SERVER, authorities, chain, key)
     context.verify_mode = ssl.CERT_REQUIRED if required else ssl.CERT_OPTIONAL
     _ignore_dates(context)
     context.num_tickets = 0  # Disable session resumption, so that every connection presents its certificate.
@@ -67,7 +67,7 @@ def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None
 
     The caller identifies the other side by different means.
     """
-    context = _context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
+    context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = False
     _ignore_dates(context)
     return context
@@ -79,15 +79,15 @@ def client_context(authorities: bytes, chain: Path | None = None, key: Path | No
     A cluster's CA signs only that cluster's servers, so any of them is accepted at any address. With any other CA, the
     host name is checked.
     """
-    context = _context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
-    context.check_hostname = not _of_cluster(context)
+    context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
+    context.check_hostname = not _trusts_only_cluster_cas(context)
     return context
 
 
-def _of_cluster(context: ssl.SSLContext) -> bool:
+def _trusts_only_cluster_cas(context: ssl.SSLContext) -> bool:
     """Return whether the context trusts at least one CA, and raftchaos created all of them."""
     subjects: list[Any] = [certificate["subject"] for certificate in context.get_ca_certs()]
-    return bool(subjects) and all(_CLUSTER_CA in subject for subject in subjects)
+    return bool(subjects) and all(_CLUSTER_CA_ATTRIBUTE in subject for subject in subjects)
 
 
 def _ignore_dates(context: ssl.SSLContext) -> None:
@@ -97,11 +97,11 @@ def _ignore_dates(context: ssl.SSLContext) -> None:
     and listed tokens, but not of removed nodes. Certificates from the user's own CA are still checked, because nothing
     else ends their validity.
     """
-    if _of_cluster(context):
-        context.verify_flags |= _NO_CHECK_TIME
+    if _trusts_only_cluster_cas(context):
+        context.verify_flags |= _X509_V_FLAG_NO_CHECK_TIME
 
 
-class Contexts:
+class PeerTlsContexts:
     """The TLS contexts of one peer, and its checks of other peers' certificates.
 
     `server` (for the Raft port) and `api` are passed to their listeners once and never change, but each handshake uses
@@ -114,10 +114,10 @@ class Contexts:
         self.revoked: Callable[[str], bool] = lambda directory: False
         """A predicate that says whether the peer with a given data directory was removed."""
         self._files = (chain, key)
-        self._wall = wall
+        self._wall_clock = wall
         self.replace(authorities)
-        self.server = self._entrance(required=True)
-        self.api = self._entrance(required=False)
+        self.server = self._create_listener_context(required=True)
+        self.api = self._create_listener_context(required=False)
 
     def replace(self, authorities: bytes) -> None:
         """Reload the certificate files and trust these CAs, for new connections only. Raises HostEnvironmentError."""
@@ -127,11 +127,11 @@ class Contexts:
             required: server_context(authorities, chain, key, required=required) for required in (True, False)
         }
         self.client = client
-        self._inside = server_contexts
+        self._current_server_contexts = server_contexts
         self.authorities = authorities
-        self.leaf = ssl.PEM_cert_to_DER_cert(_leaf(chain.read_text()))
+        self.leaf = ssl.PEM_cert_to_DER_cert(_first_certificate(chain.read_text()))
 
-    def caller(self) -> ssl.SSLContext:
+    def api_client_context(self) -> ssl.SSLContext:
         """Create a context for calling another peer's API. Unlike `client_context`, it tolerates a wrong clock."""
         context = client_context(self.authorities, *self._files)
         _ignore_dates(context)
@@ -141,47 +141,48 @@ class Contexts:
         self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
     ) -> str | None:
         """Return why the holder of a verified certificate may not act as the given peer, or None if it may."""
-        return misnamed(subject_of(certificate), cluster=cluster, name=name, directory=directory)
+        return peer_mismatch(subject_of(certificate), cluster=cluster, name=name, directory=directory)
 
     def explain(self, error: BaseException) -> str | None:
         """Explain why a connection failed, or return None if TLS was not the cause."""
-        return explain(error, self._wall())
+        return explain_tls_error(error, self._wall_clock())
 
-    def _entrance(self, *, required: bool) -> ssl.SSLContext:
+    def _create_listener_context(self, *, required: bool) -> ssl.SSLContext:
         """Create a context that switches each handshake to the current server context."""
         chain, key = self._files
         listener_context = server_context(self.authorities, chain, key, required=required)
 
         def use_current_context(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> None:
-            connection.context = self._inside[required]
+            connection.context = self._current_server_contexts[required]
 
         listener_context.sni_callback = use_current_context
         return listener_context
 
 
-def _leaf(pem: str) -> str:
+def _first_certificate(pem: str) -> str:
     begin = pem.index("-----BEGIN CERTIFICATE-----")
     end = "-----END CERTIFICATE-----"
     return pem[begin : pem.index(end, begin) + len(end)] + "\n"
 
 
-def explain(error: BaseException | None, now: float) -> str | None:
+def explain_tls_error(error: BaseException | None, now: float) -> str | None:
     """Explain why a connection failed, or return None if TLS was not the cause. `now` is the local wall time."""
     if not isinstance(error, ssl.SSLError):
         return None
     code = getattr(error, "verify_code", 0)
     clock = datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%dT%H:%MZ")
     reason = str(getattr(error, "reason", "") or error)
-    if code in _CLOCK:
+    if code in _DATE_ERRORS:
         return (
-            f"its certificate is {_CLOCK[code]} by this machine's clock, which says {clock}: compare the clocks "
+            f"its certificate is {_DATE_ERRORS[code]} by this machine's clock, which says {clock}: compare the clocks "
             "of both machines"
         )
-    if code == _HOSTNAME:
+    if code == _HOSTNAME_MISMATCH_CODE:
         return "its certificate does not contain the host name that was used"
     if code:
         return "its certificate is signed by a CA that is not trusted here: another cluster's, or one that was replaced"
     template = next(
-        (explanation for keyword, explanation in _REASONS if keyword in reason), "the TLS handshake failed ({reason})"
+        (explanation for keyword, explanation in _EXPLANATIONS if keyword in reason),
+        "the TLS handshake failed ({reason})",
     )
     return template.format(clock=clock, reason=reason)

@@ -19,13 +19,13 @@ from raftchaos import limits
 
 log = logging.getLogger(__name__)
 
-Complain = Callable[[object, BaseException], None]
+HandshakeErrorCallback = Callable[[object, BaseException], None]
 """A callback that receives the client's address and the error of a failed handshake."""
 
-_AGAIN: Final = 0.005
-_HANDSHAKE: Final = b"\x16"  # See RFC 8446, 5.1.
-_REQUEST: Final = 65_536  # This much of a plaintext request is read and discarded.
-_FULL: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+_ACCEPT_RETRY_SECONDS: Final = 0.005
+_HANDSHAKE_RECORD_TYPE: Final = b"\x16"  # See RFC 8446, 5.1.
+_MAX_DISCARDED_BYTES: Final = 65_536  # This much of a plaintext request is read and discarded.
+_OUT_OF_RESOURCES_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 class TlsListener:
@@ -43,9 +43,9 @@ class TlsListener:
         context: ssl.SSLContext | None,
         factory: Callable[[], asyncio.Protocol],
         *,
-        on_handshake_error: Complain,
-        max_handshakes: int = limits.HANDSHAKES_OPEN,
-        handshake_timeout: float = limits.HANDSHAKE,
+        on_handshake_error: HandshakeErrorCallback,
+        max_handshakes: int = limits.MAX_OPEN_HANDSHAKES,
+        handshake_timeout: float = limits.HANDSHAKE_TIMEOUT,
         free_descriptor: Callable[[], None] = lambda: None,
         plaintext_response: bytes = b"",
     ) -> None:
@@ -57,17 +57,17 @@ class TlsListener:
             plaintext_response: The bytes to send to a client that does not use TLS.
         """
         self._context = context
-        self._factory = unfailing(factory)
-        self._complain = on_handshake_error
-        self._most = max_handshakes
-        self._seconds = handshake_timeout
-        self._make_room = free_descriptor
-        self._plain = plaintext_response
-        self._listening: set[socket.socket] = set()
+        self._factory = guard_protocol_factory(factory)
+        self._on_handshake_error = on_handshake_error
+        self._max_handshakes = max_handshakes
+        self._handshake_timeout = handshake_timeout
+        self._free_descriptor = free_descriptor
+        self._plaintext_response = plaintext_response
+        self._listening_sockets: set[socket.socket] = set()
         # Each task maps to its client's address, oldest first.
-        self._shaking: dict[asyncio.Task[None], object] = {}
-        self._accepted: set[socket.socket] = set()
-        self._waiting: list[asyncio.Future[None]] = []  # The newest waiter comes last.
+        self._handshakes: dict[asyncio.Task[None], object] = {}
+        self._sockets_before_handshake: set[socket.socket] = set()
+        self._turn_waiters: list[asyncio.Future[None]] = []  # The newest waiter comes last.
 
     async def start(self, host: str, port: int, *, backlog: int) -> int:
         """Listen on every address of the host, and return the port. Raises OSError."""
@@ -75,39 +75,39 @@ class TlsListener:
         address_infos = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         with contextlib.ExitStack() as cleanup:
             sockets = [
-                cleanup.enter_context(_listen(family, address, backlog))
+                cleanup.enter_context(_create_listening_socket(family, address, backlog))
                 for family, _, _, _, address in dict.fromkeys(address_infos)
             ]
             cleanup.pop_all()
         for sock in sockets:
-            self.take(sock)
+            self.adopt(sock)
         return int(sockets[0].getsockname()[1])
 
-    def take(self, sock: socket.socket) -> None:
+    def adopt(self, sock: socket.socket) -> None:
         """Take ownership of a non-blocking, listening socket, and accept connections from it."""
-        self._listening.add(sock)
+        self._listening_sockets.add(sock)
         self._accept_from(sock)
 
     @property
-    def shaking(self) -> int:
+    def pending_handshakes(self) -> int:
         """The number of handshakes in progress."""
-        return len(self._shaking)
+        return len(self._handshakes)
 
     def close(self) -> None:
         """Stop listening, and abort all pending handshakes."""
-        for sock in self._listening:
+        for sock in self._listening_sockets:
             asyncio.get_running_loop().remove_reader(sock)
             sock.close()
-        self._listening.clear()
-        for task in self._shaking:
+        self._listening_sockets.clear()
+        for task in self._handshakes:
             task.cancel()
 
     async def wait_closed(self) -> None:
         """Wait until all handshake tasks have ended."""
-        await asyncio.gather(*self._shaking, return_exceptions=True)
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     def _accept_from(self, server_socket: socket.socket) -> None:
-        if server_socket in self._listening:
+        if server_socket in self._listening_sockets:
             asyncio.get_running_loop().add_reader(server_socket, self._accept, server_socket)
 
     def _accept(self, server_socket: socket.socket) -> None:
@@ -120,66 +120,66 @@ class TlsListener:
         except BlockingIOError:
             return  # The client has already disconnected.
         except OSError as error:
-            if error.errno in _FULL:
-                self._give_up_oldest("there are no file descriptors left")
-                self._make_room()
+            if error.errno in _OUT_OF_RESOURCES_ERRNOS:
+                self._abort_oldest_handshake("there are no file descriptors left")
+                self._free_descriptor()
             loop.remove_reader(server_socket)
-            loop.call_later(_AGAIN, self._accept_from, server_socket)
+            loop.call_later(_ACCEPT_RETRY_SECONDS, self._accept_from, server_socket)
             return
         sock.setblocking(False)
-        if len(self._shaking) >= self._most:
-            self._give_up_oldest("too many connections that do not finish their handshake")
-        task = loop.create_task(self._shake(sock, address))
-        self._accepted.add(sock)
-        self._shaking[task] = address
-        task.add_done_callback(partial(self._shaken, sock))
+        if len(self._handshakes) >= self._max_handshakes:
+            self._abort_oldest_handshake("too many connections that do not finish their handshake")
+        task = loop.create_task(self._handshake(sock, address))
+        self._sockets_before_handshake.add(sock)
+        self._handshakes[task] = address
+        task.add_done_callback(partial(self._on_handshake_done, sock))
 
-    def _give_up_oldest(self, reason: str) -> None:
-        if self._shaking:
-            oldest = next(iter(self._shaking))
-            self._complain(self._shaking.pop(oldest), TimeoutError(reason))
+    def _abort_oldest_handshake(self, reason: str) -> None:
+        if self._handshakes:
+            oldest = next(iter(self._handshakes))
+            self._on_handshake_error(self._handshakes.pop(oldest), TimeoutError(reason))
             oldest.cancel()
 
-    async def _shake(self, sock: socket.socket, address: object) -> None:
-        timeout = None if self._context is None else self._seconds
+    async def _handshake(self, sock: socket.socket, address: object) -> None:
+        timeout = None if self._context is None else self._handshake_timeout
         try:
             if self._context is not None:
-                if not await _speaks_tls(sock, self._seconds) and self._plain:
+                if not await _starts_with_tls(sock, self._handshake_timeout) and self._plaintext_response:
                     # Closing with unread data would reset the connection and lose the response.
-                    sock.recv(_REQUEST)
-                    sock.send(self._plain)
+                    sock.recv(_MAX_DISCARDED_BYTES)
+                    sock.send(self._plaintext_response)
                     return
-                await self._turn()
-            self._accepted.discard(sock)  # From here on, the transport closes the socket.
+                await self._wait_for_turn()
+            self._sockets_before_handshake.discard(sock)  # From here on, the transport closes the socket.
             await asyncio.get_running_loop().connect_accepted_socket(
                 self._factory, sock, ssl=self._context, ssl_handshake_timeout=timeout
             )
         except (OSError, TimeoutError) as error:
-            self._complain(address, error)
+            self._on_handshake_error(address, error)
 
-    async def _turn(self) -> None:
+    async def _wait_for_turn(self) -> None:
         loop = asyncio.get_running_loop()
-        if not self._waiting:
-            loop.call_soon(self._begin_newest)
-        self._waiting.append(loop.create_future())
-        await self._waiting[-1]
+        if not self._turn_waiters:
+            loop.call_soon(self._wake_newest)
+        self._turn_waiters.append(loop.create_future())
+        await self._turn_waiters[-1]
 
-    def _begin_newest(self) -> None:
+    def _wake_newest(self) -> None:
         # Skip the handshakes that were aborted while they waited.
-        self._waiting = [waiter for waiter in self._waiting if not waiter.done()]
-        if self._waiting:
-            self._waiting.pop().set_result(None)
-        if self._waiting:
-            asyncio.get_running_loop().call_soon(self._begin_newest)
+        self._turn_waiters = [waiter for waiter in self._turn_waiters if not waiter.done()]
+        if self._turn_waiters:
+            self._turn_waiters.pop().set_result(None)
+        if self._turn_waiters:
+            asyncio.get_running_loop().call_soon(self._wake_newest)
 
-    def _shaken(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
-        self._shaking.pop(task, None)
-        if sock in self._accepted:  # The handshake never started, so no transport owns the socket.
-            self._accepted.discard(sock)
+    def _on_handshake_done(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
+        self._handshakes.pop(task, None)
+        if sock in self._sockets_before_handshake:  # The handshake never started, so no transport owns the socket.
+            self._sockets_before_handshake.discard(sock)
             sock.close()
 
 
-def unfailing(factory: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
+def guard_protocol_factory(factory: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
     """Wrap a protocol factory so that an exception in it aborts only one connection.
 
     A uvloop server stops accepting connections once its factory has raised.
@@ -190,19 +190,19 @@ def unfailing(factory: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.P
             return factory()
         except Exception:  # Whatever the error is, the port must keep serving other clients.
             log.exception("closed a connection: creating its handler failed")
-            return _Declined()
+            return _AbortingProtocol()
 
     return protocol
 
 
-async def _speaks_tls(sock: socket.socket, timeout: float) -> bool:
+async def _starts_with_tls(sock: socket.socket, timeout: float) -> bool:
     """Return whether the first byte starts a TLS handshake, without consuming it. Raises TimeoutError."""
     async with asyncio.timeout(timeout):
-        await readable(sock)
-    return sock.recv(1, socket.MSG_PEEK) in (b"", _HANDSHAKE)
+        await wait_readable(sock)
+    return sock.recv(1, socket.MSG_PEEK) in (b"", _HANDSHAKE_RECORD_TYPE)
 
 
-async def readable(sock: socket.socket) -> None:
+async def wait_readable(sock: socket.socket) -> None:
     """Wait until a socket has data or is closed. The caller must apply a timeout."""
     loop = asyncio.get_running_loop()
     ready = loop.create_future()
@@ -213,13 +213,13 @@ async def readable(sock: socket.socket) -> None:
         loop.remove_reader(sock)
 
 
-class _Declined(asyncio.Protocol):
+class _AbortingProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports have the methods of this class without inheriting from it.
         cast(asyncio.Transport, transport).abort()
 
 
-def _listen(family: int, address: tuple[object, ...], backlog: int) -> socket.socket:
+def _create_listening_socket(family: int, address: tuple[object, ...], backlog: int) -> socket.socket:
     sock = socket.socket(family, socket.SOCK_STREAM)
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(sock.close)

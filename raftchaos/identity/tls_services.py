@@ -8,28 +8,28 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import UsageError
-from raftchaos.files import read_regular
+from raftchaos.files import read_regular_file
 from raftchaos.identity.tls_termination import load_chain
 
-_CERTIFICATES: Final = 1024 * 1024
+_MAX_CA_FILE_BYTES: Final = 1024 * 1024
 
 
-def check_service_files(ca: str, certificate: str) -> None:
+def check_upstream_tls_files(ca: str, certificate: str) -> None:
     """Check that a proxy can use these files (see `raftchaos.core.proxied.TlsFiles`).
 
     Raises UsageError or HostEnvironmentError, which name the unusable file.
     """
-    _context(ca, certificate, "http/1.1")
+    _create_context(ca, certificate, "http/1.1")
 
 
-def _context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
+def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     if ca and not os.path.isabs(ca):
         raise UsageError(f"found the path {ca[:200]!r}, expected an absolute path on the peer's machine")
     try:
         trusted = None
         if ca:
             # Another user may own the file and must not be able to block all proxies with it.
-            pem = read_regular(Path(ca), _CERTIFICATES).decode("ascii", "ignore")
+            pem = read_regular_file(Path(ca), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
             # An empty string would select the system's CAs, so pass invalid data to get an error instead.
             trusted = pem or "none"
         context = ssl.create_default_context(cadata=trusted)
@@ -42,7 +42,7 @@ def _context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     return context
 
 
-class ServiceTls:
+class UpstreamTls:
     """The client TLS contexts for one upstream, which is verified against the system's CAs or those in a file.
 
     The files may be replaced at any time. New connections use their current content.
@@ -50,9 +50,9 @@ class ServiceTls:
 
     def __init__(self, ca: str, certificate: str) -> None:
         self._files = ca, certificate
-        self._seen: list[int] = []
+        self._modification_times: list[int] = []
         self._contexts: dict[str, ssl.SSLContext] = {}
-        self.declined = False
+        self.declined_http1 = False
         """Whether the upstream did not select HTTP/1.1 in a handshake: it speaks only HTTP/2, or does not use ALPN."""
 
     def context(self, protocol: str) -> ssl.SSLContext:
@@ -61,10 +61,10 @@ class ServiceTls:
         Raises OSError, UsageError or HostEnvironmentError if the files are unusable.
         """
         modification_times = [os.stat(path).st_mtime_ns for path in self._files if path]
-        if modification_times != self._seen:
+        if modification_times != self._modification_times:
             self._contexts = {}
-            self._seen = modification_times
+            self._modification_times = modification_times
         # Contexts are cached, because loading the system's CAs takes several milliseconds.
         if protocol not in self._contexts:
-            self._contexts[protocol] = _context(*self._files, protocol)
+            self._contexts[protocol] = _create_context(*self._files, protocol)
         return self._contexts[protocol]

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.files import read_regular
-from raftchaos.identity.private import check_private
+from raftchaos.files import read_regular_file
+from raftchaos.identity.private import check_private_file
 
 log = logging.getLogger(__name__)
 # The upstream gets the protocol that the client speaks, so HTTP/2 is chosen only if the client offers nothing else.
-_PROTOCOLS: Final = ["http/1.1", "h2"]
+_ALPN_PROTOCOLS: Final = ["http/1.1", "h2"]
 
 
 def check_certificate(certificate: str, key: str) -> None:
@@ -26,13 +26,13 @@ def check_certificate(certificate: str, key: str) -> None:
     if bool(certificate) != bool(key):
         raise UsageError("found only one of certificate and key, expected both or neither")
     if certificate:
-        load_chain(_context(), certificate, key)
+        load_chain(_create_context(), certificate, key)
 
 
-def _context() -> ssl.SSLContext:
+def _create_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.set_alpn_protocols(_PROTOCOLS)
+    context.set_alpn_protocols(_ALPN_PROTOCOLS)
     return context
 
 
@@ -45,10 +45,10 @@ def load_chain(context: ssl.SSLContext, certificate: str, key: str) -> None:
         if not os.path.isabs(path):
             raise UsageError(f"found the path {path[:200]!r}, expected an absolute path on the peer's machine")
         try:
-            read_regular(Path(path), 1)
+            read_regular_file(Path(path), 1)
         except OSError as error:
             raise UsageError(f"{path} cannot be read: {error.strerror}") from None
-    check_private(Path(key))
+    check_private_file(Path(key))
     try:
         context.load_cert_chain(certificate, key, password=lambda: "")
     except (ssl.SSLError, OSError, ValueError) as error:
@@ -60,12 +60,12 @@ def load_chain(context: ssl.SSLContext, certificate: str, key: str) -> None:
         ) from None
 
 
-def wrong(file: str | Path, defect: str) -> Path:
+def defective_certificate_path(file: str | Path, defect: str) -> Path:
     """Return the path of the certificate with this defect, which lies next to the host's valid certificate."""
     return Path(file).with_suffix(f".{defect}.pem")
 
 
-class Watched(ssl.SSLObject):
+class RejectionDetectingSSLObject(ssl.SSLObject):
     """The server side of a TLS connection, which notices when the client rejects the certificate.
 
     Many clients disconnect without sending an alert, and the event loop does not report that. A rejection is therefore
@@ -80,7 +80,7 @@ class Watched(ssl.SSLObject):
     """
     host = ""
     """The server name that the client requested (SNI)."""
-    _waits = 0
+    _read_waits = 0
     """The number of times that the handshake has waited: first for the ClientHello, then for the reply to the
     certificate.
     """
@@ -90,21 +90,21 @@ class Watched(ssl.SSLObject):
         try:
             super().do_handshake()
         except ssl.SSLWantReadError:
-            self._waits += 1
+            self._read_waits += 1
             raise
-        self._waits = 0
+        self._read_waits = 0
 
     def __del__(self) -> None:
-        if self._waits > 1:
+        if self._read_waits > 1:
             self.distrusted()
 
 
-def _hear(connection: ssl.SSLObject, host: str | None, _: ssl.SSLContext) -> None:
-    if isinstance(connection, Watched):
+def _record_server_name(connection: ssl.SSLObject, host: str | None, _: ssl.SSLContext) -> None:
+    if isinstance(connection, RejectionDetectingSSLObject):
         connection.host = (host or "").lower()
 
 
-class Termination:
+class TlsTermination:
     """A server context for TLS 1.2 and later that reloads its certificate when the files change."""
 
     def __init__(self, certificate: str, key: str, on_rejected: Callable[[], None] = lambda: None) -> None:
@@ -114,11 +114,13 @@ class Termination:
             on_rejected: Called for each client that disconnects after it has seen the certificate.
         """
         self._files = (certificate, key)
-        self._seen: tuple[int, ...] = ()
-        self.context = _context()
+        self._modification_times: tuple[int, ...] = ()
+        self.context = _create_context()
         """The context for the listener. It remains the same object across reloads."""
-        self.context.sslobject_class = type("_Watched", (Watched,), {"distrusted": staticmethod(on_rejected)})
-        self.context.sni_callback = _hear
+        self.context.sslobject_class = type(
+            "_Watched", (RejectionDetectingSSLObject,), {"distrusted": staticmethod(on_rejected)}
+        )
+        self.context.sni_callback = _record_server_name
         self.refresh()
 
     def refresh(self) -> None:
@@ -127,12 +129,12 @@ class Termination:
             modification_times = tuple(os.stat(path).st_mtime_ns for path in self._files)
         except OSError:
             return  # The files are missing or being replaced, so keep the loaded certificate.
-        if modification_times == self._seen:
+        if modification_times == self._modification_times:
             return
-        self._seen = modification_times
+        self._modification_times = modification_times
         try:
             # Try a scratch context first, because a mismatched key would break the context that is in use.
-            load_chain(_context(), *self._files)
+            load_chain(_create_context(), *self._files)
             load_chain(self.context, *self._files)
         except RaftchaosError as error:
             log.error("a proxy keeps its previous certificate: %s", error)

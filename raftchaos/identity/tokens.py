@@ -24,9 +24,9 @@ from raftchaos.model.names import is_name
 
 API_PREFIX: Final = "rct"
 JOIN_PREFIX: Final = "rcj1"
-SECRET: Final = 32
-_API: Final = re.compile(r"rct_([0-9a-f]{16})_([A-Za-z0-9_-]{43})")
-_CONTEXT: Final = b"raftchaos join v1\n"
+SECRET_BYTES: Final = 32
+_API_TOKEN_PATTERN: Final = re.compile(r"rct_([0-9a-f]{16})_([A-Za-z0-9_-]{43})")
+_SIGNATURE_CONTEXT: Final = b"raftchaos join v1\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,32 +44,32 @@ class ApiToken:
 def new_api_token() -> ApiToken:
     """Create an API token with a random 256-bit secret."""
     token_id = secrets.token_hex(8)
-    secret = secrets.token_urlsafe(SECRET)
-    return ApiToken(f"{API_PREFIX}_{token_id}_{secret}", token_id, digest_of(secret))
+    secret = secrets.token_urlsafe(SECRET_BYTES)
+    return ApiToken(f"{API_PREFIX}_{token_id}_{secret}", token_id, secret_digest(secret))
 
 
-def digest_of(secret: str) -> bytes:
+def secret_digest(secret: str) -> bytes:
     """Return the digest to store for a secret. Secrets are random, so a slow password hash is unnecessary."""
     return hashlib.sha256(secret.encode()).digest()
 
 
-def read_api_token(text: str) -> tuple[str, str] | None:
+def parse_api_token(text: str) -> tuple[str, str] | None:
     """Return the id and the secret of an API token, or None if the text is not an API token."""
-    match = _API.fullmatch(text)
+    match = _API_TOKEN_PATTERN.fullmatch(text)
     return (match[1], match[2]) if match else None
 
 
-def id_of(text: str) -> str:
+def token_reference(text: str) -> str:
     """Return the name or id that refers to a token, given its name, its id, or the whole token.
 
     Raises:
         UsageError: The text is none of these. The error does not quote the text, which may be a secret.
     """
-    api_token = read_api_token(text.partition("@")[0])
+    api_token = parse_api_token(text.partition("@")[0])
     if api_token is not None:
         return api_token[0]
     if text.startswith(f"{JOIN_PREFIX}."):
-        return read_join_token(text).id
+        return parse_join_token(text).id
     if not is_name(text):
         raise UsageError(
             "expected the name or id of a token (the text found is not shown: it may be a secret)",
@@ -78,9 +78,9 @@ def id_of(text: str) -> str:
     return text
 
 
-def matches(secret: str, digest: bytes) -> bool:
+def verify_secret(secret: str, digest: bytes) -> bool:
     """Return whether a secret matches a stored digest. The comparison takes constant time."""
-    return hmac.compare_digest(digest_of(secret), digest)
+    return hmac.compare_digest(secret_digest(secret), digest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,7 @@ class JoinToken:
         return f"{JOIN_PREFIX}.{self.fingerprint}.{base64.urlsafe_b64encode(self.seed).decode().rstrip('=')}"
 
     @property
-    def public(self) -> bytes:
+    def public_key(self) -> bytes:
         """The Ed25519 public key, which the cluster stores."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -109,18 +109,18 @@ class JoinToken:
     @property
     def id(self) -> str:
         """The id under which the token is listed."""
-        return join_token_id(self.public)
+        return join_token_id(self.public_key)
 
-    def prove(self, server_certificate: bytes, request: Mapping[str, object]) -> bytes:
+    def sign_request(self, server_certificate: bytes, request: Mapping[str, object]) -> bytes:
         """Return a signature that is valid only for this request to the server with this certificate (DER)."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-        return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_statement(server_certificate, request))
+        return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_signed_message(server_certificate, request))
 
 
 def new_join_token(fingerprint: str) -> JoinToken:
     """Create a join token for the cluster whose CA has this fingerprint."""
-    return JoinToken(fingerprint, secrets.token_bytes(SECRET))
+    return JoinToken(fingerprint, secrets.token_bytes(SECRET_BYTES))
 
 
 def join_token_id(public_key: bytes) -> str:
@@ -128,7 +128,7 @@ def join_token_id(public_key: bytes) -> str:
     return hashlib.sha256(public_key).hexdigest()[:16]
 
 
-def read_join_token(text: str) -> JoinToken:
+def parse_join_token(text: str) -> JoinToken:
     """Parse a join token. Raises UsageError, which does not quote the text."""
     invalid_token_error = UsageError(
         "found no join token, expected rcj1.FINGERPRINT.SECRET",
@@ -141,23 +141,25 @@ def read_join_token(text: str) -> JoinToken:
         seed = base64.b64decode(parts[2] + "=" * (-len(parts[2]) % 4), altchars=b"-_", validate=True)
     except ValueError:
         raise invalid_token_error from None
-    if len(seed) != SECRET:
+    if len(seed) != SECRET_BYTES:
         raise invalid_token_error
     return JoinToken(parts[1], seed)
 
 
-def proves(public_key: bytes, proof: bytes, server_certificate: bytes, request: Mapping[str, object]) -> bool:
+def verify_join_proof(
+    public_key: bytes, proof: bytes, server_certificate: bytes, request: Mapping[str, object]
+) -> bool:
     """Return whether the holder of a join token signed this request for the server with this certificate (DER)."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
     try:
-        Ed25519PublicKey.from_public_bytes(public_key).verify(proof, _statement(server_certificate, request))
+        Ed25519PublicKey.from_public_bytes(public_key).verify(proof, _signed_message(server_certificate, request))
     except (InvalidSignature, ValueError):
         return False
     return True
 
 
-def _statement(server_certificate: bytes, request: Mapping[str, object]) -> bytes:
+def _signed_message(server_certificate: bytes, request: Mapping[str, object]) -> bytes:
     body = json.dumps(request, sort_keys=True, separators=(",", ":"), ensure_ascii=True).encode()
-    return _CONTEXT + hashlib.sha256(server_certificate).digest() + hashlib.sha256(body).digest()
+    return _SIGNATURE_CONTEXT + hashlib.sha256(server_certificate).digest() + hashlib.sha256(body).digest()

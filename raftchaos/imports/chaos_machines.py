@@ -9,32 +9,32 @@ import signal
 from collections.abc import Callable
 from typing import Any, Final
 
-from raftchaos.imports.experiment import Fault, direction, hosts, name_of, ports
-from raftchaos.imports.foreign import Part
-from raftchaos.imports.never_matters import NeverMatters
-from raftchaos.imports.pods import address_of, how_many
-from raftchaos.imports.units import bandwidth, seconds, whole
+from raftchaos.imports.experiment import TranslatedFault, hosts_parameter, ports_parameter, slugify, take_direction
+from raftchaos.imports.foreign import SourceNode
+from raftchaos.imports.never_matters import IgnoredField
+from raftchaos.imports.pods import split_host_port, take_quantity
+from raftchaos.imports.units import parse_seconds, parse_tc_rate, tidy_number
 
 
-def on_machines(spec: Part) -> tuple[list[Fault], dict[str, Any]]:
+def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedFault], dict[str, Any]]:
     """Return the faults of a PhysicalMachineChaos, and the fields that select its nodes."""
     action = spec.text("action")
-    spec.ignore(NeverMatters.MESH_MACHINE)
-    placement = _nodes(spec)
-    settings = spec.part(action)
-    if action not in _ACTIONS:
+    spec.ignore(IgnoredField.MESH_MACHINE)
+    placement = _take_node_placement(spec)
+    settings = spec.child(action)
+    if action not in _ACTION_TRANSLATORS:
         family = action.partition("-")[0]
-        nearest = _NEAREST.get(action) or _NEAREST.get(family, "partition, which cuts a machine off")
-        settings.lose(f"{action} has no equivalent; the nearest is {nearest}")
+        nearest = _ALTERNATIVES.get(action) or _ALTERNATIVES.get(family, "partition, which cuts a machine off")
+        settings.report_lost(f"{action} has no equivalent; the nearest is {nearest}")
         return [], placement
-    settings.ignore(NeverMatters.MESH_MACHINE)
-    return _ACTIONS[action](settings), placement
+    settings.ignore(IgnoredField.MESH_MACHINE)
+    return _ACTION_TRANSLATORS[action](settings), placement
 
 
-def _nodes(spec: Part) -> dict[str, Any]:
-    selector = spec.part("selector")
-    selector.approximate("nodes have no namespaces", "namespaces")
-    quantity = how_many(spec, "all") or {"count": 1}
+def _take_node_placement(spec: SourceNode) -> dict[str, Any]:
+    selector = spec.child("selector")
+    selector.report_approximated("nodes have no namespaces", "namespaces")
+    quantity = take_quantity(spec, "all") or {"count": 1}
     quantity = {} if quantity == {"percent": 100} else quantity
     nodes: dict[str, Any] = dict(quantity)
     if machines := selector.mapping("physicalMachines"):
@@ -46,138 +46,155 @@ def _nodes(spec: Part) -> dict[str, Any]:
         ]
     elif labels := selector.mapping("labelSelectors"):
         nodes["selector"] = {name: str(value) for name, value in labels.items()}
-    if addresses := [name_of(address_of(address)[0]) for address in spec.texts("address")]:
+    if addresses := [slugify(split_host_port(address)[0]) for address in spec.texts("address")]:
         nodes = {**quantity, "names": addresses}
-        spec.leave_out(f"nodes are chosen by their names, not by addresses: is {', '.join(addresses)} right?")
+        spec.report_omission(f"nodes are chosen by their names, not by addresses: is {', '.join(addresses)} right?")
     return {"targetNodes": nodes} if nodes else {}
 
 
-def queue(limit: Part) -> None:
+def report_queue_settings(limit: SourceNode) -> None:
     """Report the queue and burst settings of a bandwidth limit, which are not carried over."""
-    limit.approximate(
+    limit.report_approximated(
         "only the rate is carried over, not the queue and the burst", "limit", "buffer", "peakrate", "minburst"
     )
 
 
-def rate(limit: Part) -> float:
+def take_rate(limit: SourceNode) -> float:
     """Consume a bandwidth limit and return it in kilobytes per second.
 
     In Chaos Mesh, `bps` means bytes per second, and a kilobyte is 1024 bytes.
     """
-    queue(limit)
+    report_queue_settings(limit)
     if str(limit.peek("rate")).lower().endswith("bit"):
-        return max(1.0, bandwidth(limit.text("rate")))
+        return max(1.0, parse_tc_rate(limit.text("rate")))
     bytes_per_second = limit.size("rate") or 0
-    limit.decide(f"`bps` means bytes per second in Chaos Mesh: {bytes_per_second:,} bytes per second", "rate")
-    return whole(max(1.0, bytes_per_second / 1000))
+    limit.report_decision(f"`bps` means bytes per second in Chaos Mesh: {bytes_per_second:,} bytes per second", "rate")
+    return tidy_number(max(1.0, bytes_per_second / 1000))
 
 
-def held(memory: Part) -> dict[str, Any]:
+def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
     """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the limit."""
-    memory.ignore(NeverMatters.MESH_MEMORY)
+    memory.ignore(IgnoredField.MESH_MEMORY)
     if "size" in memory and not str(memory.peek("size")).endswith("%"):
         return {"bytes": memory.size("size") or 0}
     return {"percent": memory.number("size") or 100}
 
 
-def independent(settings: Part) -> None:
+def report_correlation(settings: SourceNode) -> None:
     """Report a `correlation` between packets. Call this before `latency` and `jitter` are consumed."""
-    if "latency" in settings and not seconds(settings.peek("jitter")):
-        settings.approximate("without jitter a correlation changes nothing", "correlation")
-    settings.only("correlation", 0, otherwise="packets are affected independently of each other, without `correlation`")
+    if "latency" in settings and not parse_seconds(settings.peek("jitter")):
+        settings.report_approximated("without jitter a correlation changes nothing", "correlation")
+    settings.expect_value(
+        "correlation", 0, otherwise="packets are affected independently of each other, without `correlation`"
+    )
 
 
-def busy(cpu: Part) -> list[Fault]:
+def translate_cpu_stressor(cpu: SourceNode) -> list[TranslatedFault]:
     """Translate a CPU stressor into a cpu_load fault. A load of 0 yields no fault."""
     workers = cpu.number("workers") or 1
     load = cpu.number("load")
     return [] if load == 0 else [("cpu_load", {"workers": workers, "percent": load or 100})]
 
 
-def _where(settings: Part) -> dict[str, Any]:
+def _take_packet_filter(settings: SourceNode) -> dict[str, Any]:
     """Consume the hosts, interface, protocol and ports that select the affected packets."""
-    parameters = hosts([*settings.texts("hostname"), *settings.texts("ip-address")])
+    parameters = hosts_parameter([*settings.texts("hostname"), *settings.texts("ip-address")])
     for name, parameter_name in (("device", "interface"), ("ip-protocol", "protocol")):
         if (value := settings.text(name)) not in ("", "all"):
             parameters[parameter_name] = value
     for name, parameter_name in (("egress-port", "ports"), ("source-port", "localPorts")):
         if numbers := settings.texts(name):
-            parameters[parameter_name] = ports(numbers)
-    independent(settings)
+            parameters[parameter_name] = ports_parameter(numbers)
+    report_correlation(settings)
     return parameters
 
 
-def _delay(settings: Part) -> list[Fault]:
-    independent(settings)
+def _translate_delay(settings: SourceNode) -> list[TranslatedFault]:
+    report_correlation(settings)
     durations = {"delayMs": settings.seconds("latency") or 0, "jitterMs": settings.seconds("jitter") or 0}
-    return [("network_delay", {**_where(settings), **{name: whole(1000 * value) for name, value in durations.items()}})]
+    return [
+        (
+            "network_delay",
+            {**_take_packet_filter(settings), **{name: tidy_number(1000 * value) for name, value in durations.items()}},
+        )
+    ]
 
 
-def _share(name: str) -> Callable[[Part], list[Fault]]:
+def _netem_percent_translator(name: str) -> Callable[[SourceNode], list[TranslatedFault]]:
     """Return a translator that stores an action's `percent` in the network_delay parameter `name`."""
-    return lambda settings: [("network_delay", {**_where(settings), "delayMs": 0, name: settings.number("percent")})]
+    return lambda settings: [
+        ("network_delay", {**_take_packet_filter(settings), "delayMs": 0, name: settings.number("percent")})
+    ]
 
 
-def _partition(settings: Part) -> list[Fault]:
-    return [("partition", {**_where(settings), "direction": direction(settings)})]
+def _translate_partition(settings: SourceNode) -> list[TranslatedFault]:
+    return [("partition", {**_take_packet_filter(settings), "direction": take_direction(settings)})]
 
 
-def _process(settings: Part) -> list[Fault]:
+def _translate_process(settings: SourceNode) -> list[TranslatedFault]:
     parameters: dict[str, Any] = {"name": settings.text("process")}
     signal_number = settings.number("signal")
     if parameters["name"].isdecimal():
-        settings.lose("processes are selected by their names, not their numbers")
+        settings.report_lost("processes are selected by their names, not their numbers")
         return []
     if signal_number == signal.SIGSTOP:
-        settings.approximate("the processes continue afterwards; no command is run", "recoverCmd")
+        settings.report_approximated("the processes continue afterwards; no command is run", "recoverCmd")
         return [("process_pause", parameters)]
     if signal_number is not None and int(signal_number) in set(signal.Signals):
         parameters["signal"] = signal.Signals(int(signal_number)).name
     elif signal_number is not None:
-        settings.leave_out(f"there is no signal {signal_number:g}; here it is SIGKILL")
-    settings.lose("processes are not started again; the nearest is process_restart with a `command`", "recoverCmd")
+        settings.report_omission(f"there is no signal {signal_number:g}; here it is SIGKILL")
+    settings.report_lost(
+        "processes are not started again; the nearest is process_restart with a `command`", "recoverCmd"
+    )
     return [("process_kill", parameters)]
 
 
-def _fill(settings: Part) -> list[Fault]:
-    return [("disk_fill", {"path": _folder(settings), "bytes": settings.size("size") or 0})]
+def _translate_disk_fill(settings: SourceNode) -> list[TranslatedFault]:
+    return [("disk_fill", {"path": _take_directory(settings), "bytes": settings.size("size") or 0})]
 
 
-def _load(settings: Part) -> list[Fault]:
-    settings.approximate("the disk is busy for the whole step, not for this many bytes", "size")
+def _translate_disk_payload(settings: SourceNode) -> list[TranslatedFault]:
+    settings.report_approximated("the disk is busy for the whole step, not for this many bytes", "size")
     workers = settings.number("payload-process-num") or 1
-    return [("disk_io_load", {"path": _folder(settings), "workers": workers})]
+    return [("disk_io_load", {"path": _take_directory(settings), "workers": workers})]
 
 
-def _folder(settings: Part) -> str:
+def _take_directory(settings: SourceNode) -> str:
     path = settings.text("path", default="/tmp")
     directory = path.rpartition("/")[0] or path
     if directory != path:
-        settings.decide(f"a file of its own is used, in {directory}", "path")
+        settings.report_decision(f"a file of its own is used, in {directory}", "path")
     return directory
 
 
-_ACTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
-    "stress-cpu": busy,
-    "stress-mem": lambda settings: [("memory_pressure", held(settings))],
-    "disk-fill": _fill,
-    "disk-read-payload": _load,
-    "disk-write-payload": _load,
-    "network-delay": _delay,
+_ACTION_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFault]]]] = {
+    "stress-cpu": translate_cpu_stressor,
+    "stress-mem": lambda settings: [("memory_pressure", memory_pressure_parameters(settings))],
+    "disk-fill": _translate_disk_fill,
+    "disk-read-payload": _translate_disk_payload,
+    "disk-write-payload": _translate_disk_payload,
+    "network-delay": _translate_delay,
     "network-loss": lambda settings: [
-        ("packet_loss", {**_where(settings), "percent": settings.number("percent"), "direction": "outgoing"})
+        (
+            "packet_loss",
+            {**_take_packet_filter(settings), "percent": settings.number("percent"), "direction": "outgoing"},
+        )
     ],
-    "network-corrupt": _share("corruptPercent"),
-    "network-duplicate": _share("duplicatePercent"),
-    "network-partition": _partition,
+    "network-corrupt": _netem_percent_translator("corruptPercent"),
+    "network-duplicate": _netem_percent_translator("duplicatePercent"),
+    "network-partition": _translate_partition,
     "network-bandwidth": lambda settings: [
-        ("network_bandwidth", {**_where(settings), "kilobytesPerSecond": rate(settings), "direction": "outgoing"}),
+        (
+            "network_bandwidth",
+            {**_take_packet_filter(settings), "kilobytesPerSecond": take_rate(settings), "direction": "outgoing"},
+        ),
     ],
-    "network-down": lambda settings: [("partition", _where(settings))],
-    "process": _process,
+    "network-down": lambda settings: [("partition", _take_packet_filter(settings))],
+    "process": _translate_process,
 }
 
-_NEAREST: Final = {
+_ALTERNATIVES: Final = {
     "clock": "clock_offset, which starts a command with another clock",
     "http": "a proxy of the node with faults such as latency or http_abort",
     "network": "`load`, which sends requests",

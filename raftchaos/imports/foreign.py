@@ -16,20 +16,20 @@ from typing import Any, Final, TypeVar
 import yaml
 
 from raftchaos import limits
-from raftchaos.imports.never_matters import ALL, NeverMatters
-from raftchaos.imports.units import number, percentage, seconds, size
-from raftchaos.model.problems import WHOLE, Path, Problem, invalid, path_text, shown
+from raftchaos.imports.never_matters import ALL_REMAINING, IgnoredField
+from raftchaos.imports.units import parse_number, parse_percentage, parse_seconds, parse_size
+from raftchaos.model.problems import ROOT_PATH_TEXT, Path, Problem, format_path, format_value, invalid_document_error
 from raftchaos.model.violations import InvalidSyntax
 
-_VALUES: Final = 50_000
+_MAX_VALUES: Final = 50_000
 """The most values in one file after its aliases are expanded. A few lines of aliases can expand to billions."""
-_CHARACTERS: Final = 16 * limits.DOCUMENT
+_MAX_CHARACTERS: Final = 16 * limits.MAX_DOCUMENT_BYTES
 """The most characters in all values of one file, after its aliases are expanded."""
 
-_FLAGS: Final = {"true": True, "false": False}
+_BOOLEANS: Final = {"true": True, "false": False}
 T = TypeVar("T")
 
-_LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_YAML_LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,51 +58,51 @@ class Remarks:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class DocumentContext:
     """The YAML tree of a source document, which locates fields by path and records remarks about them."""
 
     file: str
     node: yaml.Node
     remarks: Remarks
-    _found: dict[yaml.Node, dict[str | int, yaml.Node]] = field(default_factory=dict)
+    _children_cache: dict[yaml.Node, dict[str | int, yaml.Node]] = field(default_factory=dict)
     """The children of each visited node. The cache matters because every item of a long list may get a remark."""
 
-    def lost(self, path: Path, text: str) -> None:
+    def report_lost(self, path: Path, text: str) -> None:
         """Record that the value at `path` could not be carried over."""
-        self.remarks.lost.setdefault(self._remark(path, text))
+        self.remarks.lost.setdefault(self._make_remark(path, text))
 
-    def named(self, name: str) -> Path:
+    def find_by_name(self, name: str) -> Path:
         """Return the path of the first mapping whose `name` field matches, or the root path if there is none."""
         stack: list[tuple[Path, yaml.Node]] = [((), self.node)]
         while stack:
             path, node = stack.pop()
             if path[-1:] == ("name",) and node.value == name:
                 return path[:-1]
-            stack += reversed([((*path, key), child) for key, child in _inside(node)])
+            stack += reversed([((*path, key), child) for key, child in _child_nodes(node)])
         return ()
 
-    def decided(self, path: Path, text: str) -> None:
+    def report_decided(self, path: Path, text: str) -> None:
         """Record a decision about the value at `path` that the user should check."""
-        self.remarks.decided.setdefault(self._remark(path, text))
+        self.remarks.decided.setdefault(self._make_remark(path, text))
 
-    def ignored(self, path: Path, text: str) -> None:
+    def report_ignored(self, path: Path, text: str) -> None:
         """Record that the value at `path` does not affect the experiment."""
-        self.remarks.ignored.setdefault(self._remark(path, text))
+        self.remarks.ignored.setdefault(self._make_remark(path, text))
 
-    def at(self, path: Path) -> yaml.Node:
+    def node_at(self, path: Path) -> yaml.Node:
         """Return the YAML node at `path`, or the deepest node along the path that exists."""
         node = self.node
         for key in path:
-            if node not in self._found:
-                self._found[node] = dict(_inside(node))
-            node = self._found[node].get(key, node)
+            if node not in self._children_cache:
+                self._children_cache[node] = dict(_child_nodes(node))
+            node = self._children_cache[node].get(key, node)
         return node
 
-    def _remark(self, path: Path, text: str) -> Remark:
-        return Remark(self.file, self.at(path).start_mark.line + 1, path_text(path), text)
+    def _make_remark(self, path: Path, text: str) -> Remark:
+        return Remark(self.file, self.node_at(path).start_mark.line + 1, format_path(path), text)
 
 
-class Part:
+class SourceNode:
     """A mapping in a source document whose fields are consumed as a translator reads them.
 
     The typed readers (`text`, `number`, `seconds` and so on) accept several alternative field names and consume the
@@ -110,171 +110,177 @@ class Part:
     fields that were never consumed.
     """
 
-    def __init__(self, data: object, path: Path, context: Place) -> None:
+    def __init__(self, data: object, path: Path, context: DocumentContext) -> None:
         self.path = path
-        self._place = context
-        self._all = dict(data) if isinstance(data, Mapping) else {}
-        self._left = dict(self._all)
-        self._inner: list[Part] = []
+        self._context = context
+        self._original_fields = dict(data) if isinstance(data, Mapping) else {}
+        self._remaining_fields = dict(self._original_fields)
+        self._children: list[SourceNode] = []
 
     def __contains__(self, name: str) -> bool:
-        return self._left.get(name) not in (None, "", [], {})
+        return self._remaining_fields.get(name) not in (None, "", [], {})
 
     @property
-    def names(self) -> list[str]:
+    def remaining_names(self) -> list[str]:
         """The names of the fields that have not been consumed."""
-        return list(self._left)
+        return list(self._remaining_fields)
 
     def peek(self, name: str) -> Any:
         """Return the value of a field without consuming it."""
-        return self._left.get(name)
+        return self._remaining_fields.get(name)
 
     def take(self, *names: str) -> Any:
         """Consume and return the first non-empty field among `names`, or return None.
 
         Alternative fields that are empty or have the same value are consumed too. Those with a different value remain.
         """
-        value = next((self._left[name] for name in names if name in self), None)
-        for name in [name for name in names if name not in self or self._left[name] == value]:
-            self._left.pop(name, None)
+        value = next((self._remaining_fields[name] for name in names if name in self), None)
+        for name in [name for name in names if name not in self or self._remaining_fields[name] == value]:
+            self._remaining_fields.pop(name, None)
         return value
 
-    def _read(self, names: tuple[str, ...], parse: Callable[[Any], T | None], expected: str) -> T | None:
+    def _take_parsed(self, names: tuple[str, ...], parse: Callable[[Any], T | None], expected: str) -> T | None:
         """Consume a field and parse it. If `parse` returns None, report the field as lost."""
         name = next((name for name in names if name in self), "")
         value = self.take(*names)
         parsed = None if value is None else parse(value)
         if parsed is None and value is not None:
-            self._place.lost((*self.path, name), f"found {shown(value)}, expected {expected}")
+            self._context.report_lost((*self.path, name), f"found {format_value(value)}, expected {expected}")
         return parsed
 
     def text(self, *names: str, default: str = "") -> str:
         """Consume a field as text. Numbers and booleans are converted, because authors often omit the quotes."""
-        return self._read(names, _text, "text") or default
+        return self._take_parsed(names, _as_text, "text") or default
 
     def texts(self, *names: str) -> list[str]:
         """Consume a field as a list of strings. A single value or a comma-separated string is accepted too."""
-        return self._read(names, _texts, "a list of texts") or []
+        return self._take_parsed(names, _as_text_list, "a list of texts") or []
 
     def number(self, *names: str) -> float | None:
         """Consume a field as a number, which may be quoted or have a percent sign."""
-        return self._read(names, percentage, "a number")
+        return self._take_parsed(names, parse_percentage, "a number")
 
     def seconds(self, *names: str) -> float | None:
         """Consume a duration such as `90`, `1m30s` or `500ms`, and return it in seconds."""
-        return self._read(names, seconds, "a time such as 30s")
+        return self._take_parsed(names, parse_seconds, "a time such as 30s")
 
     def size(self, *names: str) -> int | None:
         """Consume a size and return it in bytes. As in dd(1), `1KB` is 1000 bytes, and `1K` and `1KiB` are 1024."""
-        return self._read(
-            names, lambda value: size(value, binary=not str(value).lower().endswith("b")), "a size such as 256MB"
+        return self._take_parsed(
+            names, lambda value: parse_size(value, binary=not str(value).lower().endswith("b")), "a size such as 256MB"
         )
 
     def flag(self, *names: str, default: bool = False) -> bool:
         """Consume a field as a boolean, which may be quoted."""
-        parsed = self._read(names, lambda value: _FLAGS.get(str(value).lower()), "true or false")
+        parsed = self._take_parsed(names, lambda value: _BOOLEANS.get(str(value).lower()), "true or false")
         return default if parsed is None else parsed
 
     def choice(self, name: str, options: Collection[str], default: str = "") -> str:
         """Consume a field that must be one of `options`, ignoring case. Return that option, or else `default`."""
         by_lowercase = {option.lower(): option for option in options}
-        return self._read((name,), lambda value: by_lowercase.get(str(value).lower()), " or ".join(options)) or default
+        return (
+            self._take_parsed((name,), lambda value: by_lowercase.get(str(value).lower()), " or ".join(options))
+            or default
+        )
 
-    def only(self, name: str, *values: object, otherwise: str) -> None:
+    def expect_value(self, name: str, *values: object, otherwise: str) -> None:
         """Consume a field silently if it has one of `values`, which describe what raftchaos does anyway.
 
         Any other value is reported as lost, with the message `otherwise`.
         """
-        if _plain(self.peek(name)) in map(_plain, values):
+        if _comparison_key(self.peek(name)) in map(_comparison_key, values):
             self.take(name)
-        self.lose(otherwise, name)
+        self.report_lost(otherwise, name)
 
     def mapping(self, *names: str) -> dict[str, Any]:
         """Consume a mapping that is carried over as a whole, such as HTTP headers."""
-        return self._read(names, lambda value: dict(value) if isinstance(value, Mapping) else None, "a mapping") or {}
+        return (
+            self._take_parsed(names, lambda value: dict(value) if isinstance(value, Mapping) else None, "a mapping")
+            or {}
+        )
 
-    def part(self, name: str) -> Part:
+    def child(self, name: str) -> SourceNode:
         """Consume a field and return its mapping as a child node, which is empty if the field is absent."""
-        return self._part(self.take(name), (*self.path, name))
+        return self._add_child(self.take(name), (*self.path, name))
 
-    def parts(self, *names: str) -> list[Part]:
+    def children(self, *names: str) -> list[SourceNode]:
         """Consume a list of mappings and return a child node for each."""
         name = next((name for name in names if name in self), "")
-        items = self._read(names, lambda value: value if isinstance(value, list) else None, "a list") or []
+        items = self._take_parsed(names, lambda value: value if isinstance(value, list) else None, "a list") or []
         path = (*self.path, name) if name else self.path
-        return [self._part(item, (*path, index)) for index, item in enumerate(items)]
+        return [self._add_child(item, (*path, index)) for index, item in enumerate(items)]
 
-    def fill(self, transform: Callable[[str], str]) -> None:
+    def map_strings(self, transform: Callable[[str], str]) -> None:
         """Replace every string in the remaining fields with the result of `transform`."""
-        self._left = _each_text(self._left, transform)
+        self._remaining_fields = _map_strings(self._remaining_fields, transform)
 
-    def _part(self, data: object, path: Path) -> Part:
-        child = Part(data, path, self._place)
+    def _add_child(self, data: object, path: Path) -> SourceNode:
+        child = SourceNode(data, path, self._context)
         if not isinstance(data, Mapping) and data is not None:
-            child.lose(f"found {shown(data)}, expected a mapping")
-        self._inner.append(child)
+            child.report_lost(f"found {format_value(data)}, expected a mapping")
+        self._children.append(child)
         return child
 
-    def again(self) -> Part:
+    def fresh_copy(self) -> SourceNode:
         """Return a copy with all original fields, for a mapping that is translated more than once.
 
         From then on the copies report unconsumed fields, and this node does not.
         """
-        self._left.clear()
-        return self._part(self._all, self.path)
+        self._remaining_fields.clear()
+        return self._add_child(self._original_fields, self.path)
 
     def put(self, name: str, value: object) -> None:
         """Set a field whose value is derived from other fields."""
-        self._left[name] = value
+        self._remaining_fields[name] = value
 
-    def lose(self, text: str, *names: str) -> None:
+    def report_lost(self, text: str, *names: str) -> None:
         """Consume the named fields and report the non-empty ones as lost. Without names, report the whole node."""
-        self._report(self._place.lost, text, names)
+        self._consume_and_report(self._context.report_lost, text, names)
 
-    def approximate(self, text: str, *names: str) -> None:
+    def report_approximated(self, text: str, *names: str) -> None:
         """Consume fields like `report_lost`, but only ask the user to check them.
 
         This is for fields that have a close equivalent, or that have no effect in the other tool either.
         """
-        self._report(self._place.decided, text, names)
+        self._consume_and_report(self._context.report_decided, text, names)
 
-    def _report(self, report: Callable[[Path, str], None], text: str, names: tuple[str, ...]) -> None:
+    def _consume_and_report(self, report: Callable[[Path, str], None], text: str, names: tuple[str, ...]) -> None:
         for name in [name for name in names if name in self]:
-            del self._left[name]
+            del self._remaining_fields[name]
             report((*self.path, name), text)
         if not names:
-            self._left.clear()
-            self._inner.clear()
+            self._remaining_fields.clear()
+            self._children.clear()
             report(self.path, text)
 
-    def leave_out(self, text: str, about: str = "") -> None:
+    def report_omission(self, text: str, about: str = "") -> None:
         """Report that some aspect of this node could not be carried over, without consuming a field.
 
         Args:
             about: The `name` of a mapping anywhere in the document. If it exists, the remark points to it.
         """
-        self._place.lost((about and self._place.named(about)) or self.path, text)
+        self._context.report_lost((about and self._context.find_by_name(about)) or self.path, text)
 
-    def decide(self, text: str, *names: str) -> None:
+    def report_decision(self, text: str, *names: str) -> None:
         """Report a decision that the user should check, at the first of `names`, without consuming a field."""
-        self._place.decided((*self.path, *names[:1]), text)
+        self._context.report_decided((*self.path, *names[:1]), text)
 
-    def ignore(self, *rules: NeverMatters) -> None:
+    def ignore(self, *rules: IgnoredField) -> None:
         """Consume the fields that `rules` name, and record them as ignored."""
         for rule in rules:
-            if names := tuple(self.names if ALL in rule.names else rule.names):
-                self._report(self._place.ignored, rule.reason, names)
+            if names := tuple(self.remaining_names if ALL_REMAINING in rule.names else rule.names):
+                self._consume_and_report(self._context.report_ignored, rule.reason, names)
 
     def finish(self) -> None:
         """Report every unconsumed field of this node and its descendants as lost."""
-        for name in self.names:
-            self.lose("raftchaos has no equivalent", name)
-        for child in self._inner:
+        for name in self.remaining_names:
+            self.report_lost("raftchaos has no equivalent", name)
+        for child in self._children:
             child.finish()
-        self._inner.clear()
+        self._children.clear()
 
 
-def read(text: str, file: str, remarks: Remarks) -> list[Part]:
+def parse_source_documents(text: str, file: str, remarks: Remarks) -> list[SourceNode]:
     """Parse JSON or YAML text and return the root node of each document.
 
     Raises:
@@ -283,113 +289,119 @@ def read(text: str, file: str, remarks: Remarks) -> list[Part]:
     if text.lstrip()[:1] in ("{", "["):
         # JSON may be indented with tabs, but YAML may not. JSON strings cannot contain literal tabs.
         text = text.replace("\t", " ")
-    documents: list[Part] = []
-    budget = _Budget(file)
+    documents: list[SourceNode] = []
+    budget = _ExpansionBudget(file)
     try:
         budget.check_depth(text)
-        loader = _LOADER(text)
+        loader = _YAML_LOADER(text)
         try:
             while loader.check_node():
                 node = loader.get_node()
-                data = budget.plain(loader.construct_document(node))
+                data = budget.expand(loader.construct_document(node))
                 if data is not None:
-                    documents += _documents(data, Place(file, node, remarks))
+                    documents += _split_documents(data, DocumentContext(file, node, remarks))
         finally:
             loader.dispose()
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         line = mark.line + 1 if mark is not None else 1
         reason = getattr(error, "problem", None) or str(error).splitlines()[0]
-        raise invalid(
-            [Problem(file, WHOLE, line, f"neither YAML nor JSON ({reason})", InvalidSyntax("an experiment"))]
+        raise invalid_document_error(
+            [Problem(file, ROOT_PATH_TEXT, line, f"neither YAML nor JSON ({reason})", InvalidSyntax("an experiment"))]
         ) from None
     except ValueError as error:  # For example, the date 2026-13-45, or a number with thousands of digits.
-        raise invalid([Problem(file, WHOLE, 1, str(error)[:200], InvalidSyntax("an experiment"))]) from None
+        raise invalid_document_error(
+            [Problem(file, ROOT_PATH_TEXT, 1, str(error)[:200], InvalidSyntax("an experiment"))]
+        ) from None
     return documents
 
 
-def _documents(data: object, context: Place) -> Iterator[Part]:
+def _split_documents(data: object, context: DocumentContext) -> Iterator[SourceNode]:
     """Yield the root node of a document, or each item of a `List` as `kubectl get -o yaml` writes it.
 
     A top-level sequence is wrapped in a mapping, under the empty key.
     """
     if isinstance(data, Mapping) and data.get("kind") == "List" and isinstance(data.get("items"), list):
-        yield from (Part(item, ("items", index), context) for index, item in enumerate(data["items"]))
+        yield from (SourceNode(item, ("items", index), context) for index, item in enumerate(data["items"]))
     elif isinstance(data, list):
-        yield Part({"": data}, (), context)
+        yield SourceNode({"": data}, (), context)
     else:
-        yield Part(data, (), context)
+        yield SourceNode(data, (), context)
 
 
 @dataclass(slots=True)
-class _Budget:
+class _ExpansionBudget:
     """A limit on nesting and alias expansion, which defends against "billion laughs" documents."""
 
     file: str
-    values: int = 0
-    characters: int = 0
+    value_count: int = 0
+    character_count: int = 0
 
     def check_depth(self, text: str) -> None:
         depth = 0
-        for event in yaml.parse(text, Loader=_LOADER):
+        for event in yaml.parse(text, Loader=_YAML_LOADER):
             if isinstance(event, yaml.CollectionStartEvent):
                 depth += 1
             elif isinstance(event, yaml.CollectionEndEvent):
                 depth -= 1
-            if depth > limits.DOCUMENT_DEPTH:
-                self._refuse(f"more than {limits.DOCUMENT_DEPTH} levels", 1)
+            if depth > limits.MAX_DOCUMENT_DEPTH:
+                self._reject(f"more than {limits.MAX_DOCUMENT_DEPTH} levels", 1)
 
-    def plain(self, value: object, depth: int = 0) -> Any:
+    def expand(self, value: object, depth: int = 0) -> Any:
         """Return a copy of `value` with aliases expanded and with keys, dates and bytes converted to strings."""
-        self.values += 1
-        if self.values > _VALUES or depth > limits.DOCUMENT_DEPTH:
-            self._refuse(f"more than {_VALUES:,} values, or {limits.DOCUMENT_DEPTH} levels, with its aliases", 1)
-        self.characters += len(value) if isinstance(value, str | bytes) else 0
-        if self.characters > _CHARACTERS:
-            self._refuse(f"more than {_CHARACTERS:,} characters, with its aliases", 1)
+        self.value_count += 1
+        if self.value_count > _MAX_VALUES or depth > limits.MAX_DOCUMENT_DEPTH:
+            self._reject(
+                f"more than {_MAX_VALUES:,} values, or {limits.MAX_DOCUMENT_DEPTH} levels, with its aliases", 1
+            )
+        self.character_count += len(value) if isinstance(value, str | bytes) else 0
+        if self.character_count > _MAX_CHARACTERS:
+            self._reject(f"more than {_MAX_CHARACTERS:,} characters, with its aliases", 1)
         if isinstance(value, Mapping):
-            return {self.plain(_name(key)): self.plain(child, depth + 1) for key, child in value.items()}
+            return {self.expand(_key_as_text(key)): self.expand(child, depth + 1) for key, child in value.items()}
         if isinstance(value, list | tuple | set):
-            return [self.plain(child, depth + 1) for child in value]
+            return [self.expand(child, depth + 1) for child in value]
         if isinstance(value, datetime.date):
             return value.isoformat()
         return value.decode(errors="replace") if isinstance(value, bytes) else value
 
-    def _refuse(self, description: str, line: int) -> None:
-        raise invalid([Problem(self.file, WHOLE, line, description, InvalidSyntax("an experiment"))])
+    def _reject(self, description: str, line: int) -> None:
+        raise invalid_document_error(
+            [Problem(self.file, ROOT_PATH_TEXT, line, description, InvalidSyntax("an experiment"))]
+        )
 
 
-def _text(value: object) -> str | None:
+def _as_text(value: object) -> str | None:
     if isinstance(value, bool):
         return str(value).lower()
     return str(value) if isinstance(value, str | int | float) else None
 
 
-def _texts(value: object) -> list[str] | None:
+def _as_text_list(value: object) -> list[str] | None:
     if isinstance(value, str):
         return [word.strip() for word in value.split(",") if word.strip()]
-    strings = [_text(item) for item in (value if isinstance(value, list) else [value])]
+    strings = [_as_text(item) for item in (value if isinstance(value, list) else [value])]
     return None if None in strings else [text for text in strings if text]
 
 
-def _plain(value: object) -> str:
+def _comparison_key(value: object) -> str:
     """Return a normalized form of `value`, in which `"0"` equals `0` and `"True"` equals `true`."""
-    return str(value if number(value) is None else number(value)).lower()
+    return str(value if parse_number(value) is None else parse_number(value)).lower()
 
 
-def _each_text(value: Any, transform: Callable[[str], str]) -> Any:
+def _map_strings(value: Any, transform: Callable[[str], str]) -> Any:
     if isinstance(value, Mapping):
-        return {name: _each_text(child, transform) for name, child in value.items()}
+        return {name: _map_strings(child, transform) for name, child in value.items()}
     if isinstance(value, list):
-        return [_each_text(child, transform) for child in value]
+        return [_map_strings(child, transform) for child in value]
     return transform(value) if isinstance(value, str) else value
 
 
-def _name(key: object) -> str:
+def _key_as_text(key: object) -> str:
     return key if isinstance(key, str) else json.dumps(key, default=str)
 
 
-def _inside(node: yaml.Node) -> list[tuple[str | int, yaml.Node]]:
+def _child_nodes(node: yaml.Node) -> list[tuple[str | int, yaml.Node]]:
     """Return the children of a YAML node, each with its key or index."""
     if isinstance(node, yaml.SequenceNode):
         return list(enumerate(node.value))

@@ -6,14 +6,14 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from raftchaos.imports.foreign import Part
+from raftchaos.imports.foreign import SourceNode
 
 _JSON_TYPE: Final = "application/json"
 _FORM_TYPE: Final = "application/x-www-form-urlencoded"
-_TYPE_NAMES: Final = ("Content-Type", "content-type")
+_CONTENT_TYPE_HEADERS: Final = ("Content-Type", "content-type")
 
 
-def request(action: Part) -> dict[str, Any]:
+def translate_http_action(action: SourceNode) -> dict[str, Any]:
     """Translate an HTTP action of mockforge.io into the fields of a hook."""
     url = action.text("url")
     parameters: dict[str, Any] = {"url": url}
@@ -26,7 +26,7 @@ def request(action: Part) -> dict[str, Any]:
         parameters["url"] = f"{url}{'&' if '?' in url else '?'}{urlencode(body)}"
     elif body:
         parameters["body"] = body
-        if isinstance(body, Mapping) and _JSON_TYPE not in (headers.get(name) for name in _TYPE_NAMES):
+        if isinstance(body, Mapping) and _JSON_TYPE not in (headers.get(name) for name in _CONTENT_TYPE_HEADERS):
             # The body is a form unless it is declared as JSON.
             parameters["body"] = urlencode(body, doseq=True)
             headers.setdefault("Content-Type", _FORM_TYPE)
@@ -38,7 +38,7 @@ def request(action: Part) -> dict[str, Any]:
     return hook
 
 
-def statuses(is_expected: Callable[[int], object]) -> list[int | str]:
+def matching_statuses(is_expected: Callable[[int], object]) -> list[int | str]:
     """Return the HTTP statuses that satisfy a predicate. A complete class is abbreviated, as in `2xx`."""
     codes = [code for code in range(100, 600) if is_expected(code)]
     complete_classes = [digit for digit in range(1, 6) if set(range(100 * digit, 100 * digit + 100)) <= set(codes)]

@@ -9,22 +9,22 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final
 
-ALL: Final = "*"
+ALL_REMAINING: Final = "*"
 """A wildcard for every field that has not been consumed."""
 
 
-class NeverMatters(Enum):
+class IgnoredField(Enum):
     """A group of ignorable fields. Each value is the reason and the space-separated field names."""
 
     DESCRIPTION = "describes it for people", "title description tags version contributions extensions"
     LABEL = "only a name", "name"
     RESOURCE = "what Kubernetes or the tool notes about a resource", "apiVersion status"
-    METADATA = "what Kubernetes or the tool notes about a resource", ALL
+    METADATA = "what Kubernetes or the tool notes about a resource", ALL_REMAINING
     AFTER_FAILURE = (
         "whether an experiment that has failed continues; the verdict is the same",
         "stopOnFailure abortWithStatusCheck",
     )
-    VARIABLE = "no field names this variable", ALL
+    VARIABLE = "no field names this variable", ALL_REMAINING
     HISTORY = "how much the tool remembers", "historyLimit recordsHistoryLimit enableReporting enable_reporting"
 
     MESH_MACHINE = "how Chaos Mesh does it", "uid fill-by-fallocate"

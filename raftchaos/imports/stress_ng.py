@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftchaos.imports.experiment import Fault
-from raftchaos.imports.units import number, size
+from raftchaos.imports.experiment import TranslatedFault
+from raftchaos.imports.units import parse_number, parse_size
 
 _LONG_NAMES: Final = {"-c": "--cpu", "-m": "--vm", "-t": "--timeout", "-d": "--hdd", "-l": "--cpu-load"}
 _HARMLESS_FLAGS: Final = ("--metrics", "--metrics-brief", "--verify", "-v", "--verbose", "-q", "--quiet", "--vm-keep")
@@ -15,16 +15,16 @@ _TRANSLATED_OPTIONS: Final = ("--cpu", "--cpu-load", "--vm", "--vm-bytes", "--hd
 _DEFAULT_VM_BYTES: Final = "256M"
 
 
-def translate_stressors(arguments: str) -> tuple[list[Fault], list[str]]:
+def translate_stressors(arguments: str) -> tuple[list[TranslatedFault], list[str]]:
     """Return the faults that the arguments of stress-ng describe, and the arguments that have no equivalent."""
     options, operands = _parse_arguments(arguments)
-    faults: list[Fault] = []
+    faults: list[TranslatedFault] = []
     if "--cpu" in options:
         faults.append(("cpu_load", _cpu_parameters(options)))
     if "--vm" in options:
         faults.append(("memory_pressure", _memory_parameters(options)))
     if "--hdd" in options:
-        faults.append(("disk_io_load", {"path": "/tmp", "workers": number(options["--hdd"]) or 1}))
+        faults.append(("disk_io_load", {"path": "/tmp", "workers": parse_number(options["--hdd"]) or 1}))
     other_options = [f"{name} {value}".strip() for name, value in options.items() if name not in _TRANSLATED_OPTIONS]
     return faults, [*other_options, *operands]
 
@@ -48,8 +48,8 @@ def _parse_arguments(arguments: str) -> tuple[dict[str, str], list[str]]:
 
 
 def _cpu_parameters(options: dict[str, str]) -> dict[str, Any]:
-    percent = number(options.get("--cpu-load")) or 100
-    workers = number(options["--cpu"])
+    percent = parse_number(options.get("--cpu-load")) or 100
+    workers = parse_number(options["--cpu"])
     if not workers:  # `--cpu 0` starts a worker for each CPU, which is also the default of cpu_load.
         return {"percent": percent}
     return {"workers": workers, "percent": percent}
@@ -59,5 +59,5 @@ def _memory_parameters(options: dict[str, str]) -> dict[str, Any]:
     """Return the parameters of memory_pressure. The workers of stress-ng share `--vm-bytes` among them."""
     amount = options.get("--vm-bytes", _DEFAULT_VM_BYTES)
     if amount.endswith("%"):
-        return {"percent": number(amount.removesuffix("%"))}
-    return {"bytes": size(amount, binary=True) or 0}
+        return {"percent": parse_number(amount.removesuffix("%"))}
+    return {"bytes": parse_size(amount, binary=True) or 0}

@@ -5,74 +5,82 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos.api.toxiproxy.errors import node_name
-from raftchaos.api.toxiproxy.toxics import ATTRIBUTES, DISABLED, read_toxic, with_attributes
+from raftchaos.api.toxiproxy.errors import internal_proxy_name
+from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS, STANDARD_ATTRIBUTES, parse_toxic, with_attributes
 from raftchaos.errors import UsageError
-from raftchaos.imports.experiment import DEFAULT_SECONDS, Experiment, Fault
-from raftchaos.imports.foreign import Part
-from raftchaos.imports.never_matters import NeverMatters
-from raftchaos.imports.units import number
+from raftchaos.imports.experiment import DEFAULT_DURATION_SECONDS, ExperimentBuilder, TranslatedFault
+from raftchaos.imports.foreign import SourceNode
+from raftchaos.imports.never_matters import IgnoredField
+from raftchaos.imports.units import parse_number
 
-_INTERNAL: Final = ("order", "data")
+_TOXIC_ONLY_PARAMETERS: Final = ("order", "data")
 """Parameters that only toxics have. In an experiment, faults apply in the order in which they are listed."""
 
 
-def translate(source: Part) -> list[dict[str, Any]]:
+def translate(source: SourceNode) -> list[dict[str, Any]]:
     """Return an experiment with the equivalent faults or, if there are none, the proxies as peer configuration."""
-    source.ignore(NeverMatters.TOXIPROXY)
-    by_name = source.part("proxies") if isinstance(source.peek("proxies"), dict) else source
-    proxy_nodes = source.parts("proxies") or source.parts("") or [_named(by_name, name) for name in by_name.names]
+    source.ignore(IgnoredField.TOXIPROXY)
+    by_name = source.child("proxies") if isinstance(source.peek("proxies"), dict) else source
+    proxy_nodes = (
+        source.children("proxies")
+        or source.children("")
+        or [_take_named_proxy(by_name, name) for name in by_name.remaining_names]
+    )
     proxies = []
     faults = []
     for proxy in proxy_nodes:
-        name = node_name(proxy.text("name"))
+        name = internal_proxy_name(proxy.text("name"))
         settings = {"name": name, "listen": proxy.text("listen"), "upstream": proxy.text("upstream")}
-        proxy.ignore(NeverMatters.TOXIPROXY)
+        proxy.ignore(IgnoredField.TOXIPROXY)
         if not proxy.flag("enabled", default=True):
-            faults += closed(name)
-        for toxic in proxy.parts("toxics"):
-            faults += toxic_fault(toxic, name)
+            faults += disabled_proxy_faults(name)
+        for toxic in proxy.children("toxics"):
+            faults += translate_toxic(toxic, name)
         proxies.append(settings)
     if not faults:
-        source.decide("these are proxies, not experiments: for the config file of a peer (`raftchaos peer --config`)")
+        source.report_decision(
+            "these are proxies, not experiments: for the config file of a peer (`raftchaos peer --config`)"
+        )
         return [{"proxies": proxies}]
     for proxy, settings in zip(proxy_nodes, proxies, strict=True):
-        proxy.decide("needed on the nodes: `raftchaos proxy add {name} {listen} {upstream}`".format(**settings))
-    source.decide(f"toxics last until they are removed; these faults last {DEFAULT_SECONDS:g} s")
-    experiment = Experiment("toxics")
-    experiment.add("toxics", faults, 0, DEFAULT_SECONDS, {})
-    return experiment.documents(source)
+        proxy.report_decision(
+            "needed on the nodes: `raftchaos proxy add {name} {listen} {upstream}`".format(**settings)
+        )
+    source.report_decision(f"toxics last until they are removed; these faults last {DEFAULT_DURATION_SECONDS:g} s")
+    experiment = ExperimentBuilder("toxics")
+    experiment.add_faults("toxics", faults, 0, DEFAULT_DURATION_SECONDS, {})
+    return experiment.build(source)
 
 
-def _named(proxies: Part, name: str) -> Part:
-    proxy = proxies.part(name)
+def _take_named_proxy(proxies: SourceNode, name: str) -> SourceNode:
+    proxy = proxies.child(name)
     proxy.put("name", proxy.peek("name") or name)
     return proxy
 
 
-def closed(proxy: str) -> list[Fault]:
+def disabled_proxy_faults(proxy: str) -> list[TranslatedFault]:
     """Return the faults that imitate a disabled toxiproxy proxy."""
     return [
         ("connection_refused", {"proxy": proxy}),
-        *((fault.type, {"proxy": proxy, **fault.parameters}) for fault in DISABLED[1:]),
+        *((fault.type, {"proxy": proxy, **fault.parameters}) for fault in DISABLING_FAULTS[1:]),
     ]
 
 
-def toxic_fault(toxic: Part, proxy: str) -> list[Fault]:
+def translate_toxic(toxic: SourceNode, proxy: str) -> list[TranslatedFault]:
     """Return the fault that is equivalent to a toxic. An invalid toxic is reported as lost and yields no fault."""
-    toxic.ignore(NeverMatters.LABEL)
+    toxic.ignore(IgnoredField.LABEL)
     body = {name: toxic.take(name) for name in ("type", "stream", "toxicity") if name in toxic}
-    attributes = toxic.part("attributes")
-    attribute_names = ATTRIBUTES.get(str(body.get("type")), attributes.names)
+    attributes = toxic.child("attributes")
+    attribute_names = STANDARD_ATTRIBUTES.get(str(body.get("type")), attributes.remaining_names)
     body["attributes"] = {name: attributes.take(name) for name in attribute_names if name in attributes}
     try:
-        return fault_of(body, proxy)
+        return faults_for_toxic_body(body, proxy)
     except UsageError as error:
-        toxic.lose(error.message)
+        toxic.report_lost(error.message)
         return []
 
 
-def fault_of(body: Mapping[str, Any], proxy: str) -> list[Fault]:
+def faults_for_toxic_body(body: Mapping[str, Any], proxy: str) -> list[TranslatedFault]:
     """Return the fault for the body of a request that creates a toxic. Numbers may be given as strings.
 
     Raises:
@@ -80,18 +88,20 @@ def fault_of(body: Mapping[str, Any], proxy: str) -> list[Fault]:
     """
     attributes = body.get("attributes")
     if isinstance(attributes, Mapping):
-        attributes = {name: value if number(value) is None else number(value) for name, value in attributes.items()}
+        attributes = {
+            name: value if parse_number(value) is None else parse_number(value) for name, value in attributes.items()
+        }
         body = {**body, "attributes": attributes}
-    [fault] = with_attributes(read_toxic(body), body).faults()
-    parameters = {name: value for name, value in fault.parameters.items() if name not in _INTERNAL}
+    [fault] = with_attributes(parse_toxic(body), body).faults()
+    parameters = {name: value for name, value in fault.parameters.items() if name not in _TOXIC_ONLY_PARAMETERS}
     if parameters.get("probability") == 1:
         del parameters["probability"]
     return [(fault.type, {"proxy": proxy, **parameters})]
 
 
-def is_configuration(source: Part) -> bool:
+def is_configuration(source: SourceNode) -> bool:
     """Return whether the document is a list of toxiproxy proxies, or a mapping from names to proxies."""
     proxies = source.peek("") or source.peek("proxies")
-    by_name = proxies if isinstance(proxies, dict) else {name: source.peek(name) for name in source.names}
+    by_name = proxies if isinstance(proxies, dict) else {name: source.peek(name) for name in source.remaining_names}
     candidates = proxies if isinstance(proxies, list) else list(by_name.values())
     return bool(candidates) and all(isinstance(candidate, dict) and "upstream" in candidate for candidate in candidates)

@@ -6,43 +6,54 @@ import math
 import re
 from typing import Final
 
-from raftchaos.model.timetable import SHORT
+from raftchaos.model.timetable import CRON_MACROS
 
-_TIMES: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
-_TIME: Final = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(ns|us|µs|ms|s|m|h|d)")
-_NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,2})?")
-_SIZE: Final = re.compile(r"(\d+(?:\.\d+)?)\s*([kmgt]?)(i?)(b|bps)?", re.IGNORECASE)
-_EVERY: Final = {
+_SECONDS_PER_UNIT: Final = {
+    "ns": 1e-9,
+    "us": 1e-6,
+    "µs": 1e-6,
+    "ms": 1e-3,
+    "s": 1.0,
+    "m": 60.0,
+    "h": 3600.0,
+    "d": 86_400.0,
+}
+_DURATION_PATTERN: Final = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(ns|us|µs|ms|s|m|h|d)")
+_NUMBER_PATTERN: Final = re.compile(r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,2})?")
+_SIZE_PATTERN: Final = re.compile(r"(\d+(?:\.\d+)?)\s*([kmgt]?)(i?)(b|bps)?", re.IGNORECASE)
+_CRON_BY_INTERVAL_MINUTES: Final = {
     1: "* * * * *",
     **{minutes: f"*/{minutes} * * * *" for minutes in (2, 3, 4, 5, 6, 10, 12, 15, 20, 30)},
-    60: SHORT["@hourly"],
+    60: CRON_MACROS["@hourly"],
     **{hours * 60: f"0 */{hours} * * *" for hours in (2, 3, 4, 6, 8, 12)},
-    24 * 60: SHORT["@daily"],
-    7 * 24 * 60: SHORT["@weekly"],
-    30 * 24 * 60: SHORT["@monthly"],
+    24 * 60: CRON_MACROS["@daily"],
+    7 * 24 * 60: CRON_MACROS["@weekly"],
+    30 * 24 * 60: CRON_MACROS["@monthly"],
 }
 """The intervals that a cron expression can represent, in ascending order."""
 
-_POWERS: Final = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
+_PREFIX_EXPONENTS: Final = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
 _MAX_NUMBER_CHARACTERS: Final = 40
 _MAX_MAGNITUDE: Final = 1e15
 """The bound below which a float represents every integer exactly, rounded down to a power of ten."""
 
 
-def seconds(value: object) -> float | None:
+def parse_seconds(value: object) -> float | None:
     """Parse a number of seconds or a Go duration such as `1m30s`, `500ms` or `-10m`. Return None if invalid."""
-    plain_number = number(value)
+    plain_number = parse_number(value)
     if plain_number is not None or not isinstance(value, str):
         return plain_number
     text = value.strip().removeprefix("@every").strip().lower()
     sign = -1 if text.startswith("-") else 1
     text = text.lstrip("+-").replace(" ", "")
-    if not text or _TIME.sub("", text):
+    if not text or _DURATION_PATTERN.sub("", text):
         return None
-    return whole(sign * sum(float(count) * _TIMES[unit] for count, unit in _TIME.findall(text)))
+    return tidy_number(
+        sign * sum(float(count) * _SECONDS_PER_UNIT[unit] for count, unit in _DURATION_PATTERN.findall(text))
+    )
 
 
-def cron(line: str) -> tuple[str, bool]:
+def normalize_cron(line: str) -> tuple[str, bool]:
     """Convert a schedule such as `@every 10m` or `@daily` to a five-field cron expression.
 
     Return the expression and whether it is exact. An interval that cron cannot express is rounded up to the next one
@@ -50,49 +61,52 @@ def cron(line: str) -> tuple[str, bool]:
     """
     line = line.strip()
     if not line.startswith("@every"):
-        return SHORT.get(line, line), True
-    requested_minutes = (seconds(line) or math.inf) / 60  # An unparsable interval must not mean "every minute".
-    minutes = next((interval for interval in _EVERY if interval >= requested_minutes), max(_EVERY))
-    return _EVERY[minutes], minutes == requested_minutes
+        return CRON_MACROS.get(line, line), True
+    requested_minutes = (parse_seconds(line) or math.inf) / 60  # An unparsable interval must not mean "every minute".
+    minutes = next(
+        (interval for interval in _CRON_BY_INTERVAL_MINUTES if interval >= requested_minutes),
+        max(_CRON_BY_INTERVAL_MINUTES),
+    )
+    return _CRON_BY_INTERVAL_MINUTES[minutes], minutes == requested_minutes
 
 
-def number(value: object) -> float | None:
+def parse_number(value: object) -> float | None:
     """Parse a finite number, which may be given as a string. Return None for anything else."""
-    if isinstance(value, str) and len(value) < _MAX_NUMBER_CHARACTERS and _NUMBER.fullmatch(value.strip()):
+    if isinstance(value, str) and len(value) < _MAX_NUMBER_CHARACTERS and _NUMBER_PATTERN.fullmatch(value.strip()):
         value = float(value)
     if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < _MAX_MAGNITUDE:
         return None
-    return whole(value)
+    return tidy_number(value)
 
 
-def percentage(value: object) -> float | None:
+def parse_percentage(value: object) -> float | None:
     """Parse a number that may end in a percent sign. Return None if invalid."""
-    return number(value.strip().removesuffix("%") if isinstance(value, str) else value)
+    return parse_number(value.strip().removesuffix("%") if isinstance(value, str) else value)
 
 
-def size(value: object, *, binary: bool = False) -> int | None:
+def parse_size(value: object, *, binary: bool = False) -> int | None:
     """Parse a size such as `268435456`, `256MB`, `256MiB` or `1Gi` into bytes. Return None if invalid.
 
     Args:
         binary: Whether a prefix without `i`, such as `K`, also denotes a power of 1024.
     """
-    plain_number = number(value)
+    plain_number = parse_number(value)
     if plain_number is not None:
         return int(plain_number)
-    match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
+    match = _SIZE_PATTERN.fullmatch(value.strip()) if isinstance(value, str) else None
     if match is None:
         return None
     base = 1024 if match[3] or binary else 1000
-    return int(float(match[1]) * base ** _POWERS[match[2].lower()])
+    return int(float(match[1]) * base ** _PREFIX_EXPONENTS[match[2].lower()])
 
 
-def bandwidth(rate: str) -> float:
+def parse_tc_rate(rate: str) -> float:
     """Convert a tc(8) rate to kilobytes per second. In tc, `mbit` counts bits and `mbps` counts bytes."""
     units_per_byte = 1 if rate.lower().endswith("bps") else 8
-    return whole((size(rate.lower().removesuffix("bit")) or 0) / (1000 * units_per_byte))
+    return tidy_number((parse_size(rate.lower().removesuffix("bit")) or 0) / (1000 * units_per_byte))
 
 
-def whole(value: float) -> float:
+def tidy_number(value: float) -> float:
     """Remove floating-point noise, and return an int if possible: 9.000000000000002 becomes 9."""
     value = float(f"{value:.15g}")
     return int(value) if value.is_integer() else value

@@ -12,9 +12,9 @@ from typing import Any
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.faults import FaultTypeView
 from raftchaos.model.api.tasks import PlannedStep, PreviewAnswer, TaskRow, TaskView
-from raftchaos.model.explained import explain_task, verdict_words
-from raftchaos.model.statuses import FINAL
-from raftchaos.report.weak_spots import in_lines, summary_of
+from raftchaos.model.explained import explain_task, explain_verdict
+from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.report.weak_spots import summarize_search, summary_lines
 
 
 @dataclass(frozen=True)
@@ -192,10 +192,10 @@ class Task:
 
     @classmethod
     def of(cls, view: TaskRow | TaskView) -> Task:
-        ended = view.status in FINAL
-        explanation = verdict_words(view) if ended else explain_task(view)
-        search = summary_of(view) if isinstance(view, TaskView) else None
-        findings = in_lines(search) if search else []
+        ended = view.status in FINAL_TASK_STATUSES
+        explanation = explain_verdict(view) if ended else explain_task(view)
+        search = summarize_search(view) if isinstance(view, TaskView) else None
+        findings = summary_lines(search) if search else []
         return cls(view.id, view.status, ended, view.verdict or "", explanation, round(view.progress, 2), findings)
 
 

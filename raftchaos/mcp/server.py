@@ -34,16 +34,16 @@ from raftchaos.mcp.answers import (
     Status,
     Task,
 )
-from raftchaos.model.checking import documents_used, experiments
-from raftchaos.model.described import as_data
+from raftchaos.model.checking import referenced_documents, top_level_experiments
+from raftchaos.model.described import fault_type_to_dict
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.loading import Document, load_files
 from raftchaos.model.templates import template
-from raftchaos.model.variables import Given
-from raftchaos.report import rendered
+from raftchaos.model.variables import VariableOverrides
+from raftchaos.report import render_reports
 
-_TASKS: Final = 10
-_PROGRESS: Final = 2.0  # MCP clients give up on a tool that is silent for a minute.
+_STATUS_TASK_LIMIT: Final = 10
+_PROGRESS_INTERVAL_SECONDS: Final = 2.0  # MCP clients give up on a tool that is silent for a minute.
 _INSTRUCTIONS: Final = """\
 Chaos experiments: they break real things on the nodes that they name, watch whether a service keeps its steady state,
 and revert everything. Before you run one, validate and preview it, and let a person see what it would affect. Results
@@ -84,10 +84,12 @@ def make_server(client: Client, *, allow_run: bool) -> MCPServer[Any]:
         tools.report,
     )
     for read_only_tool in read_only_tools:
-        server.add_tool(_told(read_only_tool), annotations=ToolAnnotations(read_only_hint=True))
+        server.add_tool(_with_tool_errors(read_only_tool), annotations=ToolAnnotations(read_only_hint=True))
     if allow_run:
         for tool in (tools.run, tools.cancel, tools.halt):
-            server.add_tool(_told(tool), annotations=ToolAnnotations(read_only_hint=False, destructive_hint=True))
+            server.add_tool(
+                _with_tool_errors(tool), annotations=ToolAnnotations(read_only_hint=False, destructive_hint=True)
+            )
     return server
 
 
@@ -100,7 +102,7 @@ class Tools:
     async def status(self) -> Status:
         """Return the cluster's leader, whether an experiment may start now, and the latest tasks."""
         status = await self._client.status()
-        tasks = (await self._client.tasks(limit=_TASKS)).tasks
+        tasks = (await self._client.tasks(limit=_STATUS_TASK_LIMIT)).tasks
         halts = [halt.reason for halt in status.halts]
         return Status(status.leader, list(status.unsafe), halts, [Task.of(task) for task in tasks])
 
@@ -116,7 +118,7 @@ class Tools:
         """Describe a fault type and the parameters that a step of an experiment can give it."""
         if type not in FAULTS:
             raise NotFound(f"there is no fault {type!r}", hint="list_faults lists all faults")
-        description = as_data(FAULTS[type])
+        description = fault_type_to_dict(FAULTS[type])
         parameters = [
             Parameter(parameter["name"], parameter["description"], parameter["required"], parameter["default"])
             for parameter in description["parameters"]
@@ -139,7 +141,7 @@ class Tools:
     async def validate(self, experiment: Experiment, variables: Variables | None = None) -> Checked:
         """Validate an experiment without contacting the cluster, and return all its problems."""
         try:
-            _read(experiment, variables)
+            _load_experiment(experiment, variables)
         except InvalidDocument as error:
             names = [field.name for field in fields(Problem)]
             problems = [Problem(**{name: problem[name] for name in names}) for problem in error.details["problems"]]
@@ -148,12 +150,12 @@ class Tools:
 
     async def preview(self, experiment: Experiment, variables: Variables | None = None) -> Preview:
         """Show what an experiment would do, on which nodes, and whether it would be accepted. Changes nothing."""
-        document, scenario_documents = _read(experiment, variables)
+        document, scenario_documents = _load_experiment(experiment, variables)
         return Preview.of(await self._client.preview(document, scenarios=scenario_documents))
 
     async def run(self, experiment: Experiment, variables: Variables | None = None) -> Task:
         """Submit an experiment: it breaks real things now. Returns its task, which `watch` follows."""
-        document, scenario_documents = _read(experiment, variables)
+        document, scenario_documents = _load_experiment(experiment, variables)
         if document["spec"].get("schedule") is not None:
             raise UsageError("it has a schedule, so it does not run now", hint="leave out `schedule` to run it once")
         return Task.of(await self._client.submit(document, scenarios=scenario_documents))
@@ -167,7 +169,7 @@ class Tools:
         """Wait until a task has ended, or for some seconds. Its verdict says whether the service survived."""
         waited = 0.0
         while True:
-            timeout = min(seconds - waited, _PROGRESS)
+            timeout = min(seconds - waited, _PROGRESS_INTERVAL_SECONDS)
             try:
                 return Task.of(await self._client.wait(task, timeout=timeout))
             except TimeoutError:
@@ -181,7 +183,7 @@ class Tools:
 
     async def report(self, task: TaskId) -> str:
         """Return a finished task's report as Markdown: what clients saw, what was done, and what to do next."""
-        return rendered(await self._client.report(task), form="markdown")
+        return render_reports(await self._client.report(task), form="markdown")
 
     async def cancel(self, task: TaskId, reason: Reason) -> Task:
         """Revert the faults of a task and end it."""
@@ -193,7 +195,7 @@ class Tools:
         return Halted(answer.id, list(answer.told))
 
 
-def _read(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """Parse a text that contains one experiment. Return the experiment and the documents that it refers to.
 
     The text is evaluated without environment variables, because it is untrusted and must not read this process's
@@ -203,8 +205,8 @@ def _read(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], 
         InvalidDocument: A document is invalid.
         UsageError: The text does not contain exactly one experiment, or a variable is unknown.
     """
-    documents = load_files([("experiment", text)], Given(variables or {}, {}))
-    orchestrations: list[Document] = experiments(documents)
+    documents = load_files([("experiment", text)], VariableOverrides(variables or {}, {}))
+    orchestrations: list[Document] = top_level_experiments(documents)
     if len(orchestrations) != 1:
         raise UsageError(
             f"found {len(orchestrations)} experiments, expected one ChaosOrchestration", hint="give them one by one"
@@ -214,12 +216,12 @@ def _read(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], 
         raise UsageError(
             f"found the variables {', '.join(unknown)}, expected {', '.join(sorted(declared_variables)) or 'none'}"
         )
-    return dict(orchestrations[0].written), [
-        dict(document.data) for document in documents_used(orchestrations[0], documents)
+    return dict(orchestrations[0].source_data), [
+        dict(document.data) for document in referenced_documents(orchestrations[0], documents)
     ]
 
 
-def _told(tool: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+def _with_tool_errors(tool: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
     """Wrap a tool so that raftchaos errors reach the assistant as a `ToolError` with message and hint."""
 
     @functools.wraps(tool)

@@ -6,23 +6,23 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.model.part import Part
-from raftchaos.model.resolved import Claim, ResolvedAssertion
+from raftchaos.model.part import SpecModel
+from raftchaos.model.resolved import AssertionKind, ResolvedAssertion
 from raftchaos.model.values import Duration, ProxyName, StepName
 from raftchaos.model.violations import FieldConflict, Violation
 
-SUBJECTS: Final = {
-    Claim.HOLDS: "probe",
-    Claim.DETECTS: "probe",
-    Claim.RECOVERS: "probe",
-    Claim.AMPLIFICATION: "proxy",
-    Claim.BREAKER: "proxy",
-    Claim.ANOMALIES: "",
+SUBJECT_FIELDS: Final = {
+    AssertionKind.HOLDS: "probe",
+    AssertionKind.DETECTS: "probe",
+    AssertionKind.RECOVERS: "probe",
+    AssertionKind.AMPLIFICATION: "proxy",
+    AssertionKind.BREAKER: "proxy",
+    AssertionKind.ANOMALIES: "",
 }
 """The field that names the subject of each kind of assertion, or "" if it has no subject."""
 
 
-class Assertion(Part):
+class Assertion(SpecModel):
     """A condition on a probe, on a proxy, or on all recorded metrics."""
 
     probe: Annotated[StepName | None, "Name of the probe of the steady state that it is about."] = None
@@ -57,8 +57,8 @@ class Assertion(Part):
     def validate(self) -> Violation | None:
         claims = self._claims()
         if len(claims) != 1:
-            return FieldConflict(f"exactly one of {', '.join(SUBJECTS)}")
-        subject = SUBJECTS[claims[0]]
+            return FieldConflict(f"exactly one of {', '.join(SUBJECT_FIELDS)}")
+        subject = SUBJECT_FIELDS[claims[0]]
         given_subjects = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
         required_subjects = [subject] if subject else []
         if given_subjects != required_subjects:
@@ -66,11 +66,11 @@ class Assertion(Part):
             return FieldConflict(f"{claims[0]} with {requirement}")
         return super().validate()
 
-    def _claims(self) -> list[Claim]:
-        fields = self.complete()
-        return [claim for claim in SUBJECTS if claim in fields]
+    def _claims(self) -> list[AssertionKind]:
+        fields = self.to_document()
+        return [claim for claim in SUBJECT_FIELDS if claim in fields]
 
-    def resolved(self) -> ResolvedAssertion:
+    def resolve(self) -> ResolvedAssertion:
         """Return the assertion in the form that the replicated log stores."""
         (claim,) = self._claims()
-        return ResolvedAssertion(claim, float(self.complete()[claim]), self.probe or self.proxy or "")
+        return ResolvedAssertion(claim, float(self.to_document()[claim]), self.probe or self.proxy or "")

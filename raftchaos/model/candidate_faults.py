@@ -13,9 +13,15 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.model.parameters.proxied import HttpMatch, ProxyParameters
-from raftchaos.model.proxy_faults import declared
+from raftchaos.model.proxy_faults import proxy_fault_type
 from raftchaos.model.proxy_faults.blackhole import BlackholeParameters
-from raftchaos.model.proxy_faults.grpc import DELAY_MS, HTTP_STATUSES, GrpcParameters, StatusName, code_of
+from raftchaos.model.proxy_faults.grpc import (
+    DEFAULT_DELAY_MS,
+    HTTP_STATUSES,
+    GrpcParameters,
+    StatusName,
+    grpc_status_number,
+)
 from raftchaos.model.proxy_faults.http_abort import HttpAbortParameters
 from raftchaos.model.proxy_faults.http_error import HttpErrorParameters
 from raftchaos.model.proxy_faults.http_modify import HttpModifyParameters
@@ -40,7 +46,7 @@ _GRPC_STATUSES: Final[dict[int, StatusName]] = {
 }
 _FIRST_ERROR_STATUS: Final = 400
 _MEDIAN_PERCENT: Final = 50
-_STALL_MS: Final = 1000 * limits.EXPLORE_HELD
+_STALL_MS: Final = 1000 * limits.MAX_TRIAL_HANG_SECONDS
 
 
 class CandidateFault(NamedTuple):
@@ -52,7 +58,7 @@ class CandidateFault(NamedTuple):
 
 def decode_candidate(candidate: Candidate) -> CandidateFault:
     """Return the fault that a candidate names. Raises ValueError if its parameters do not fit its type."""
-    return CandidateFault(candidate.type, convert(candidate.parameters, declared(candidate.type).parameters))
+    return CandidateFault(candidate.type, convert(candidate.parameters, proxy_fault_type(candidate.type).parameters))
 
 
 def over_http(fault: CandidateFault, *, in_turns: bool) -> CandidateFault:
@@ -66,14 +72,14 @@ def over_http(fault: CandidateFault, *, in_turns: bool) -> CandidateFault:
         case ResetPeerParameters() as reset if not in_turns:  # a timer would hit another request, or none
             return CandidateFault(fault.type, replace(reset, since="firstByte"))
         case GrpcParameters(action="status") as grpc:
-            status_code = HTTP_STATUSES[code_of(grpc.status or "UNAVAILABLE")]
+            status_code = HTTP_STATUSES[grpc_status_number(grpc.status or "UNAVAILABLE")]
             error = HttpErrorParameters(status_code=status_code, delay_ms=grpc.delay_ms or 0.0)
             return CandidateFault("http_error", error)
         case GrpcParameters(action="abort"):
             return CandidateFault("http_abort", HttpAbortParameters())
         case GrpcParameters(action="delay") as grpc:
             latency = LatencyParameters(
-                latency_ms=DELAY_MS if grpc.delay_ms is None else grpc.delay_ms,
+                latency_ms=DEFAULT_DELAY_MS if grpc.delay_ms is None else grpc.delay_ms,
                 jitter_ms=grpc.jitter_ms,
                 direction=grpc.direction,
                 match=HttpMatch(path=["*"]),
@@ -92,8 +98,8 @@ def _grpc_parameters(parameters: ProxyParameters) -> GrpcParameters | None:
     match parameters:
         case GrpcParameters():
             return parameters
-        case HttpErrorParameters() if parameters.codes()[0] >= _FIRST_ERROR_STATUS:
-            return _grpc_error(parameters.codes()[0], parameters.delay_ms)
+        case HttpErrorParameters() if parameters.possible_status_codes()[0] >= _FIRST_ERROR_STATUS:
+            return _grpc_error(parameters.possible_status_codes()[0], parameters.delay_ms)
         case HttpModifyParameters(status_code=int(status_code)) if status_code >= _FIRST_ERROR_STATUS:
             return _grpc_error(status_code, 0.0)
         case HttpModifyParameters() if _changes_body(parameters):

@@ -19,37 +19,50 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftchaos.model.checking_assertions import check_assertion
-from raftchaos.model.checking_conditions import check_conditions, named_in, with_conditions
-from raftchaos.model.checking_faults import Scenarios, Use, scenario_faults, with_values
-from raftchaos.model.checking_nested import Inner, Inners, check_number, inner_of, inner_steps, names_in, within
-from raftchaos.model.checking_pods import check_pods, rules_of, with_pods
+from raftchaos.model.checking_conditions import check_conditions, iter_step_branches, variables_in_conditions
+from raftchaos.model.checking_faults import (
+    ScenarioTable,
+    ValidationContext,
+    reject_nulls_and_references,
+    resolve_fault_list,
+)
+from raftchaos.model.checking_nested import (
+    NestedExperiment,
+    NestedExperiments,
+    as_nested_experiment,
+    check_step_count,
+    embed_nested_step,
+    expand_nested_step,
+    nested_experiment_names,
+)
+from raftchaos.model.checking_pods import check_pod_targets, inherit_pod_targets, resolve_pod_rules
 from raftchaos.model.checking_probes import (
-    Said,
-    check_load,
+    ProbeArguments,
+    check_load_reference,
     check_thresholds,
-    probe_says,
-    resolved_hook,
-    resolved_probe,
+    parse_probe_arguments,
+    resolve_hook,
+    resolve_probe,
 )
 from raftchaos.model.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, ChaosScenario
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import fitted
-from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, nulls, path_text, shown
+from raftchaos.model.fitting import parse_model
+from raftchaos.model.problems import MISSING_VALUE, Origin, Path, Problems, find_null_paths, format_path, format_value
 from raftchaos.model.resolved import (
     Condition,
     OnNoTargets,
-    Phase,
+    ProbePhase,
     ResolvedFault,
     ResolvedOrchestration,
     ResolvedStep,
-    Stage,
+    StepStage,
     seed_of_name,
 )
 from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.steps import Alternative, entries
-from raftchaos.model.strengths import Strength, strengths
+from raftchaos.model.steps import UnconditionalStep, iter_spec_entries
+from raftchaos.model.strengths import StepVariant, expand_step
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
-from raftchaos.model.variables import rendered
+from raftchaos.model.variables import render_document
 from raftchaos.model.violations import (
     DuplicateName,
     FieldConflict,
@@ -60,7 +73,7 @@ from raftchaos.model.violations import (
     WrongType,
 )
 
-_CHAOS_MESH: Final = "chaos-mesh.org/"
+_CHAOS_MESH_API_GROUP: Final = "chaos-mesh.org/"
 
 
 class Document(Struct, frozen=True):
@@ -75,14 +88,16 @@ class Document(Struct, frozen=True):
     """The parsed document, or None if its structure is invalid."""
     prefix: Path
     """The path of the document within the request that contains it. Empty for a document in a file."""
-    written: Mapping[str, Any]
+    source_data: Mapping[str, Any]
     """The raw data with its expressions intact, which is what a peer must be sent."""
 
 
-def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
+def check_structure(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
     """Validate the structure of a single document. Return None if its kind cannot be determined."""
     if not isinstance(data, Mapping):
-        problems.add(origin, prefix, shown(data), WrongType("a mapping with apiVersion, kind, metadata and spec"))
+        problems.add(
+            origin, prefix, format_value(data), WrongType("a mapping with apiVersion, kind, metadata and spec")
+        )
         return None
     if tool := unsupported_tool(data):
         violation = UnsupportedFormat(f"one for raftchaos; {migration_advice(tool)}")
@@ -90,48 +105,54 @@ def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = 
         return None
     kind = data.get("kind")
     if not isinstance(kind, str) or kind not in DOCUMENT_KINDS:
-        actual = shown(kind) if "kind" in data else "nothing"
+        actual = format_value(kind) if "kind" in data else "nothing"
         word = kind if isinstance(kind, str) else ""
         kind_violation = (
             NotAChoice(tuple(DOCUMENT_KINDS)) if "kind" in data else MissingField(" or ".join(DOCUMENT_KINDS))
         )
         problems.add(origin, (*prefix, "kind"), actual, kind_violation, word=word)
         if data.get("apiVersion") != API_VERSION:
-            actual = shown(data["apiVersion"]) if "apiVersion" in data else "nothing"
+            actual = format_value(data["apiVersion"]) if "apiVersion" in data else "nothing"
             import_hint = (
-                "; `raftchaos import FILE` translates it" if str(data.get("apiVersion")).startswith(_CHAOS_MESH) else ""
+                "; `raftchaos import FILE` translates it"
+                if str(data.get("apiVersion")).startswith(_CHAOS_MESH_API_GROUP)
+                else ""
             )
             problems.add(origin, (*prefix, "apiVersion"), actual, InvalidValue(API_VERSION + import_hint))
         return None
     model_class = DOCUMENT_KINDS[kind]
-    rendered_data, origin = rendered(data, origin, problems, prefix)
-    model = fitted(model_class, rendered_data, partial(problems.add, origin), prefix)
+    rendered_data, origin = render_document(data, origin, problems, prefix)
+    model = parse_model(model_class, rendered_data, partial(problems.add, origin), prefix)
     if model is not None:
         # In the other sections, null is equivalent to an absent field.
         for field in ("targetNodes", "safety"):
-            for path in nulls(_inner(rendered_data, "spec").get(field, {}), (*prefix, "spec", field)):
-                problems.add(origin, path, shown(None), A_VALUE)
-    name = _inner(rendered_data, "metadata").get("name")
+            for path in find_null_paths(_mapping_at(rendered_data, "spec").get(field, {}), (*prefix, "spec", field)):
+                problems.add(origin, path, format_value(None), MISSING_VALUE)
+    name = _mapping_at(rendered_data, "metadata").get("name")
     return Document(kind, name if isinstance(name, str) else "", rendered_data, origin, model, prefix, data)
 
 
-def check_together(documents: Sequence[Document], problems: Problems) -> list[ResolvedOrchestration]:
+def resolve_documents(documents: Sequence[Document], problems: Problems) -> list[ResolvedOrchestration]:
     """Validate documents against each other, and return the valid top-level experiments in their original order."""
-    _check_names(documents, problems)
+    _check_document_names(documents, problems)
     scenarios: dict[str, tuple[ResolvedFault, ...] | None] = {}
     for document in documents:
         if document.kind == "ChaosScenario":
-            faults = _inner(document.data, "spec").get("faults")
-            context = Use(document.origin, (*document.prefix, "spec", "faults"), problems)
-            scenarios[document.name] = scenario_faults(context, faults) if isinstance(faults, list) else None
+            faults = _mapping_at(document.data, "spec").get("faults")
+            context = ValidationContext(document.origin, (*document.prefix, "spec", "faults"), problems)
+            scenarios[document.name] = resolve_fault_list(context, faults) if isinstance(faults, list) else None
     pending = [document for document in documents if document.kind == "ChaosOrchestration"]
-    nested: dict[str, Inner] = {}
+    nested: dict[str, NestedExperiment] = {}
     resolved: dict[int, ResolvedOrchestration | None] = {}
-    top_level = experiments(documents)
+    top_level = top_level_experiments(documents)
     # Resolve in dependency order: an experiment comes after those that it uses as steps.
     while pending:
         pending_names = {document.name for document in pending}
-        ready = [document for document in pending if pending_names.isdisjoint(names_in(_inner(document.data, "spec")))]
+        ready = [
+            document
+            for document in pending
+            if pending_names.isdisjoint(nested_experiment_names(_mapping_at(document.data, "spec")))
+        ]
         if not ready:
             path = (*pending[0].prefix, "spec", "steps")
             problems.add(
@@ -140,16 +161,18 @@ def check_together(documents: Sequence[Document], problems: Problems) -> list[Re
             return []
         for document in ready:
             is_top_level = any(document is candidate for candidate in top_level)
-            experiment = _orchestration(document, scenarios, nested, problems, is_top_level=is_top_level)
+            experiment = _resolve_experiment(document, scenarios, nested, problems, is_top_level=is_top_level)
             resolved[id(document)] = experiment
-            nested[document.name] = inner_of(_inner(document.data, "spec"), experiment)
+            nested[document.name] = as_nested_experiment(_mapping_at(document.data, "spec"), experiment)
         pending = [document for document in pending if id(document) not in resolved]
     return [experiment for document in top_level if (experiment := resolved[id(document)]) is not None]
 
 
-def experiments(documents: Sequence[Document]) -> list[Document]:
+def top_level_experiments(documents: Sequence[Document]) -> list[Document]:
     """Return the experiments to run, which are those that no other experiment uses as a step."""
-    nested_names = {name for document in documents for name in names_in(_inner(document.data, "spec"))}
+    nested_names = {
+        name for document in documents for name in nested_experiment_names(_mapping_at(document.data, "spec"))
+    }
     return [
         document
         for document in documents
@@ -157,11 +180,11 @@ def experiments(documents: Sequence[Document]) -> list[Document]:
     ]
 
 
-def documents_used(orchestration: Document, documents: Sequence[Document]) -> list[Document]:
+def referenced_documents(orchestration: Document, documents: Sequence[Document]) -> list[Document]:
     """Return the documents that an experiment's steps refer to, directly or indirectly."""
-    spec = _inner(orchestration.data, "spec")
-    scenarios = {step.get("scenario") for _, step in entries(spec, "steps")}
-    nested_names = names_in(spec)
+    spec = _mapping_at(orchestration.data, "spec")
+    scenarios = {step.get("scenario") for _, step in iter_spec_entries(spec, "steps")}
+    nested_names = nested_experiment_names(spec)
     direct = [
         document
         for document in documents
@@ -170,11 +193,11 @@ def documents_used(orchestration: Document, documents: Sequence[Document]) -> li
     indirect: list[Document] = []
     for document in direct:
         if document.kind == "ChaosOrchestration":
-            indirect += documents_used(document, documents)
+            indirect += referenced_documents(document, documents)
     return list({id(document): document for document in [*direct, *indirect]}.values())
 
 
-def _check_names(documents: Sequence[Document], problems: Problems) -> None:
+def _check_document_names(documents: Sequence[Document], problems: Problems) -> None:
     """Check that names are unique within each kind, and that no scenario is named like a fault type."""
     first_by_name: dict[tuple[str, str], Document] = {}
     for document in documents:
@@ -198,83 +221,91 @@ def _check_names(documents: Sequence[Document], problems: Problems) -> None:
             )
 
 
-def _orchestration(
-    document: Document, scenarios: Scenarios, nested: Inners, problems: Problems, *, is_top_level: bool
+def _resolve_experiment(
+    document: Document, scenarios: ScenarioTable, nested: NestedExperiments, problems: Problems, *, is_top_level: bool
 ) -> ResolvedOrchestration | None:
     """Validate and resolve one experiment. Return None if it has a problem.
 
     The deadline is checked only if `is_top_level` is true, because a nested experiment runs under the deadline of the
     outer one.
     """
-    problem_count = len(problems.found)
-    spec = _inner(document.data, "spec")
-    spec_context = Use(document.origin, (*document.prefix, "spec"), problems)
+    problem_count = len(problems.recorded)
+    spec = _mapping_at(document.data, "spec")
+    spec_context = ValidationContext(document.origin, (*document.prefix, "spec"), problems)
     if isinstance(document.data.get("spec"), Mapping):
-        _check_either(spec_context, spec)
+        _check_steps_or_explore(spec_context, spec)
     variants_by_step = [
-        inner_steps(context, step, nested)
+        expand_nested_step(context, step, nested)
         if isinstance(step.get("orchestration"), str)
-        else strengths(context, with_pods(step, spec), scenarios)
-        for context, step in _named(document, "steps", "a step", problems)
+        else expand_step(context, inherit_pod_targets(step, spec), scenarios)
+        for context, step in _uniquely_named_entries(document, "steps", "a step", problems)
     ]
-    if names_in(spec):
-        check_number(spec_context, sum(len(variants) for variants in variants_by_step if variants is not None))
-    probes = [probe_says(context, probe) for context, probe in _named(document, "steadyState", "a probe", problems)]
-    hooks = [probe_says(context, hook) for context, hook in _named(document, "hooks", "a hook", problems)]
-    for context, load in _named(document, "load", "a load", problems):
-        with_values(context, context.path, load)
-    if not isinstance(document.model, ChaosOrchestration) or document.origin.spoiled:
+    if nested_experiment_names(spec):
+        check_step_count(spec_context, sum(len(variants) for variants in variants_by_step if variants is not None))
+    probes = [
+        parse_probe_arguments(context, probe)
+        for context, probe in _uniquely_named_entries(document, "steadyState", "a probe", problems)
+    ]
+    hooks = [
+        parse_probe_arguments(context, hook)
+        for context, hook in _uniquely_named_entries(document, "hooks", "a hook", problems)
+    ]
+    for context, load in _uniquely_named_entries(document, "load", "a load", problems):
+        reject_nulls_and_references(context, context.path, load)
+    if not isinstance(document.model, ChaosOrchestration) or document.origin.unreadable_paths:
         return None
-    if len(problems.found) > problem_count or None in variants_by_step or None in (*probes, *hooks):
+    if len(problems.recorded) > problem_count or None in variants_by_step or None in (*probes, *hooks):
         return None
     valid_variants = [variants for variants in variants_by_step if variants is not None]
-    resolved = _resolved(
+    resolved = _build_experiment(
         document.model, valid_variants, [arguments for arguments in probes if arguments is not None], nested
     )
     hook_pairs = zip(document.model.spec.hooks, hooks, strict=True)
     resolved = replace(
-        resolved, hooks=tuple(resolved_hook(hook, arguments) for hook, arguments in hook_pairs if arguments is not None)
+        resolved, hooks=tuple(resolve_hook(hook, arguments) for hook, arguments in hook_pairs if arguments is not None)
     )
     if document.model.spec.explore is not None:
         # Imported lazily, so that commands start faster.
-        from raftchaos.model.checking_explore import with_search
+        from raftchaos.model.checking_explore import resolve_exploration
 
-        if (with_exploration := with_search(spec_context, document.model.spec, resolved)) is None:
+        if (with_exploration := resolve_exploration(spec_context, document.model.spec, resolved)) is None:
             return None
         resolved = with_exploration
     _check_pulses(document, document.model, valid_variants, problems)
-    check_pods(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
-    if is_top_level and not resolved.one_by_one:  # For an exploration, reaching the deadline is a normal end.
+    check_pod_targets(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
+    if (
+        is_top_level and not resolved.is_sequential_exploration
+    ):  # For an exploration, reaching the deadline is a normal end.
         _check_deadline(document, resolved, problems)
-    _check_searches(document, resolved, problems)
+    _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
         actual = f"replacements, and {resolved.mode}"
         expected = "another mode: here any node may take the rest of a step"
         problems.add(document.origin, (*spec_context.path, "retarget"), actual, FieldConflict(expected))
-    check_conditions(spec_context, _inner(document.data, "spec"), resolved)
+    check_conditions(spec_context, _mapping_at(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probes)]):
-        context = Use(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
+        context = ValidationContext(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
         check_thresholds(context, probe, resolved.steps, resolved.recover_within_seconds)
-        check_load(context, probe, [load.name for load in resolved.load])
+        check_load_reference(context, probe, [load.name for load in resolved.load])
     probe_names = [probe.name for probe in document.model.spec.steady_state]
     for index, assertion in enumerate(resolved.assertions[: len(document.model.spec.assertions)]):
-        context = Use(document.origin, (*document.prefix, "spec", "assertions", index), problems)
+        context = ValidationContext(document.origin, (*document.prefix, "spec", "assertions", index), problems)
         check_assertion(context, assertion, resolved, probe_names)
-    return None if len(problems.found) > problem_count else resolved
+    return None if len(problems.recorded) > problem_count else resolved
 
 
-def _named(
+def _uniquely_named_entries(
     document: Document, field: str, entry_noun: str, problems: Problems
-) -> Iterator[tuple[Use, Mapping[str, Any]]]:
+) -> Iterator[tuple[ValidationContext, Mapping[str, Any]]]:
     """Yield each mapping in a list field of the spec with its context, and report duplicate names."""
     first_paths: dict[str, Path] = {}
-    for entry_path, entry in entries(_inner(document.data, "spec"), field):
+    for entry_path, entry in iter_spec_entries(_mapping_at(document.data, "spec"), field):
         path = (*document.prefix, "spec", *entry_path)
-        yield Use(document.origin, path, problems), entry
+        yield ValidationContext(document.origin, path, problems), entry
         name = entry.get("name")
         if isinstance(name, str) and first_paths.setdefault(name, entry_path) != entry_path:
-            actual = f"{shown(name)} again (as in {path_text(first_paths[name])})"
+            actual = f"{format_value(name)} again (as in {format_path(first_paths[name])})"
             problems.add(document.origin, (*path, "name"), actual, DuplicateName(f"each name of {entry_noun} once"))
 
 
@@ -291,7 +322,7 @@ def _check_deadline(document: Document, resolved: ResolvedOrchestration, problem
             share = min(1.0, 2 * stage_count.bit_length() / stage_count)
         branch = (step.when.of, step.when.holds) if step.when else (index, True)
         wait_seconds = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
-        active_seconds = step.duration_seconds if step.lasts else 0.0
+        active_seconds = step.duration_seconds if step.runs_full_duration else 0.0
         branches[branch] += share * (wait_seconds + active_seconds)
     step_indexes = {index for index, _ in branches}
     durations = [max(branches[index, True], branches[index, False]) for index in step_indexes]
@@ -312,12 +343,12 @@ def _check_deadline(document: Document, resolved: ResolvedOrchestration, problem
 
 
 def _check_pulses(
-    document: Document, model: ChaosOrchestration, variants_by_step: Sequence[list[Strength]], problems: Problems
+    document: Document, model: ChaosOrchestration, variants_by_step: Sequence[list[StepVariant]], problems: Problems
 ) -> None:
     """Check that each fault's first pulse begins before its step ends, or the fault would never be active."""
-    step_paths = (step_path for step_path, _ in entries(_inner(document.data, "spec"), "steps"))
+    step_paths = (step_path for step_path, _ in iter_spec_entries(_mapping_at(document.data, "spec"), "steps"))
     for step_path, (step, variants, _) in zip(
-        step_paths, with_conditions(model.spec.steps, variants_by_step), strict=True
+        step_paths, iter_step_branches(model.spec.steps, variants_by_step), strict=True
     ):
         pulses = [fault.common.pulse for variant in variants for fault in variant.faults]
         first_pulse_seconds = max((pulse.initial_delay_seconds for pulse in pulses if pulse), default=0.0)
@@ -331,11 +362,12 @@ def _check_pulses(
             )
 
 
-def _check_searches(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
+def _check_bisections(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
     """Check that the rest of the experiment is compatible with its `search` and `ramp` steps."""
     path = (*document.prefix, "spec")
     if resolved.steps_in_parallel and any(
-        step.get("search") or step.get("ramp") for _, step in entries(_inner(document.data, "spec"), "steps")
+        step.get("search") or step.get("ramp")
+        for _, step in iter_spec_entries(_mapping_at(document.data, "spec"), "steps")
     ):
         actual = "true, and a step with search or ramp"
         expected = "false: its strengths are tried one after another"
@@ -346,10 +378,10 @@ def _check_searches(document: Document, resolved: ResolvedOrchestration, problem
         actual = f"{resolved.mode}, and a step that searches"
         expected = "parallel: all targets get the same strength"
         problems.add(document.origin, (*path, "coordinationMode"), actual, FieldConflict(expected))
-    if not any(Phase.CHAOS in probe.during for probe in resolved.steady_state):
+    if not any(ProbePhase.CHAOS in probe.during for probe in resolved.steady_state):
         actual = "a step that searches, and no probe that detects when the service breaks"
         problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during chaos"))
-    elif not any(Phase.AFTER in probe.during for probe in resolved.steady_state):
+    elif not any(ProbePhase.AFTER in probe.during for probe in resolved.steady_state):
         actual = "a step that searches, and no probe that tells when the service is ready for the next strength"
         problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during after"))
     if resolved.iterations > 1:
@@ -361,10 +393,10 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
     if resolved.rollout is None:
         return
     has_bisection = any(step.stage is not None for step in resolved.steps)
-    has_chaos_probe = any(Phase.CHAOS in probe.during for probe in resolved.steady_state)
+    has_chaos_probe = any(ProbePhase.CHAOS in probe.during for probe in resolved.steady_state)
     rules = (
         (resolved.mode is CoordinationMode.PARALLEL, str(resolved.mode), "the mode parallel"),
-        (not resolved.in_pods, "pods", "nodes as targets"),
+        (not resolved.targets_pods, "pods", "nodes as targets"),
         (resolved.iterations == 1, f"maxIterations {resolved.iterations}", "1: each stage is an iteration"),
         (not has_bisection, "a step that searches", "one or the other"),
         (
@@ -383,52 +415,55 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
             )
 
 
-def _resolved(
-    model: ChaosOrchestration, variants_by_step: Sequence[list[Strength]], probes: Sequence[Said], nested: Inners
+def _build_experiment(
+    model: ChaosOrchestration,
+    variants_by_step: Sequence[list[StepVariant]],
+    probes: Sequence[ProbeArguments],
+    nested: NestedExperiments,
 ) -> ResolvedOrchestration:
     spec = model.spec
     steps: list[ResolvedStep] = []
-    for step, variants, when in with_conditions(spec.steps, variants_by_step):
+    for step, variants, when in iter_step_branches(spec.steps, variants_by_step):
         for index, variant in enumerate(variants):
             if step.orchestration is None:
                 resolved_step = _build_step(model, step, variant, when)
             else:
                 nested_step = nested[step.orchestration].steps[index]
-                resolved_step = within(step.name, nested_step, tuple(spec.safety.disarm), when)
+                resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disarm), when)
             steps.append(replace(resolved_step, retarget=spec.retarget == "replacements"))
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),
-        targets=spec.target_nodes.rule(),
+        targets=spec.target_nodes.to_rule(),
         steps=tuple(steps),
-        limits=spec.safety.bounds(),
+        limits=spec.safety.to_limits(),
         deadline_seconds=spec.safety.deadline_seconds,
         seed=spec.seed if spec.seed is not None else seed_of_name(model.metadata.name),
         description=spec.description,
         environment=spec.environment or "",
-        variables=named_in(steps, spec.variables),
+        variables=variables_in_conditions(steps, spec.variables),
         on_no_targets=OnNoTargets(spec.target_nodes.on_no_targets),
-        steady_state=(*map(resolved_probe, spec.steady_state, probes), *spec.safety.probes()),
+        steady_state=(*map(resolve_probe, spec.steady_state, probes), *spec.safety.implied_probes()),
         recover_within_seconds=spec.recover_within_seconds,
-        load=tuple(load.resolved() for load in spec.load),
+        load=tuple(load.resolve() for load in spec.load),
         assertions=(
-            *(assertion.resolved() for assertion in spec.assertions),
-            *(assertion for load in spec.load for assertion in load.asserted()),
+            *(assertion.resolve() for assertion in spec.assertions),
+            *(assertion for load in spec.load for assertion in load.implied_assertions()),
         ),
         iterations=spec.max_iterations,
         steps_in_parallel=spec.steps_in_parallel,
         reported=spec.enable_reporting,
         require_approval=spec.safety.require_approval,
-        rollout=None if spec.rollout is None else spec.rollout.resolved(),
+        rollout=None if spec.rollout is None else spec.rollout.resolve(),
     )
 
 
 def _build_step(
-    model: ChaosOrchestration, step: Alternative, variant: Strength, when: Condition | None
+    model: ChaosOrchestration, step: UnconditionalStep, variant: StepVariant, when: Condition | None
 ) -> ResolvedStep:
     stage = None
     if step.search is not None and variant.value is not None:
-        stage = Stage(step.name, step.search.parameter, float(variant.value))
+        stage = StepStage(step.name, step.search.parameter, float(variant.value))
     return ResolvedStep(
         name=step.name if variant.value is None else f"{step.name} {variant.value:g}",
         scenario=step.scenario or ", ".join(fault.type for fault in variant.faults),
@@ -437,32 +472,32 @@ def _build_step(
         delay_before_seconds=step.delay_before_seconds,
         continue_on_failure=step.continue_on_failure,
         retries=1 if step.retries is None else step.retries,
-        backoff_seconds=step.backoff,
+        backoff_seconds=step.effective_backoff_seconds,
         disarm=tuple(model.spec.safety.disarm),
         stage=stage,
-        pod_rules=rules_of(step, model.spec, model.metadata.namespace or "default"),
+        pod_rules=resolve_pod_rules(step, model.spec, model.metadata.namespace or "default"),
         when=when,
     )
 
 
-def _inner(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+def _mapping_at(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
     """Return the mapping under a key, or an empty one if the value is absent or of another type."""
     value = data.get(key)
     return value if isinstance(value, Mapping) else {}
 
 
-def _check_either(context: Use, spec: Mapping[str, Any]) -> None:
+def _check_steps_or_explore(context: ValidationContext, spec: Mapping[str, Any]) -> None:
     """Check that a raw spec has either `steps` or `explore`, and that only an exploration sets exploration limits."""
     if spec.get("explore") is not None:
         if "steps" in spec:
-            context.tell(
+            context.report(
                 (*context.path, "steps"),
                 "both steps and explore",
                 FieldConflict("one of them: a search chooses its own faults"),
             )
         return
     if "steps" not in spec:
-        context.tell(
+        context.report(
             (*context.path, "steps"),
             "nothing",
             MissingField("this field (The steps, which run one after another), or explore"),
@@ -471,4 +506,4 @@ def _check_either(context: Use, spec: Mapping[str, Any]) -> None:
     for key in ("customersPercent", "failedRequestsAtMost"):
         if isinstance(safety, Mapping) and key in safety:
             expected = "explore; the fault of a step is limited by its `sample` or `probability`"
-            context.tell((*context.path, "safety", key), "a limit of searches, and steps", FieldConflict(expected))
+            context.report((*context.path, "safety", key), "a limit of searches, and steps", FieldConflict(expected))

@@ -15,25 +15,25 @@ from msgspec import Struct
 
 from raftchaos import limits
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import Tell, fitted
-from raftchaos.model.parameters import WHERE
-from raftchaos.model.part import words_of
+from raftchaos.model.fitting import ProblemReporter, parse_model
+from raftchaos.model.parameters import LOCATION_PARAMETERS
+from raftchaos.model.part import document_keys
 from raftchaos.model.problem_text import format_choices
-from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, nulls, quote_name, shown
+from raftchaos.model.problems import MISSING_VALUE, Origin, Path, Problems, find_null_paths, format_value, quote_name
 from raftchaos.model.resolved import ResolvedFault
-from raftchaos.model.scenarios import BUILT_IN
-from raftchaos.model.targets import PODS
+from raftchaos.model.scenarios import BUILT_IN_SCENARIOS
+from raftchaos.model.targets import POD_TARGET_FIELDS
 from raftchaos.model.violations import FieldConflict, InvalidValue, UnknownField, UnknownReference
 from raftchaos.records.record import is_plain
 
-Scenarios = Mapping[str, tuple[ResolvedFault, ...] | None]
+ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
 """The faults of each ChaosScenario by name. An invalid scenario maps to None, and is reported where it is defined."""
 
-_OF_PODS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
+_POD_FIELD_HINTS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
 """The correct location of settings that belong to `targetPods`, but that other tools treat as fault parameters."""
 
 
-class Use(Struct, frozen=True):
+class ValidationContext(Struct, frozen=True):
     """The part of a document that is being validated, and the collection that receives its problems."""
 
     origin: Origin
@@ -41,20 +41,20 @@ class Use(Struct, frozen=True):
     problems: Problems
 
     @property
-    def tell(self) -> Tell:
+    def report(self) -> ProblemReporter:
         """A callback that records a problem in this document."""
         return partial(self.problems.add, self.origin)
 
 
-def scenario_faults(
-    context: Use, faults: Sequence[object], *, in_pods: bool = False
+def resolve_fault_list(
+    context: ValidationContext, faults: Sequence[object], *, in_pods: bool = False
 ) -> tuple[ResolvedFault, ...] | None:
     """Validate the list of faults at `context.path`, in a scenario or a step. Return None if any fault is invalid.
 
     With `in_pods`, the faults need not name a target, because the step's pods are the target.
     """
     resolved: list[ResolvedFault] = []
-    problem_count = len(context.problems.found)
+    problem_count = len(context.problems.recorded)
     for index, fault in enumerate(faults):
         if not isinstance(fault, Mapping) or not isinstance(fault.get("type"), str):
             continue  # Structural validation reports this.
@@ -70,20 +70,22 @@ def scenario_faults(
                 word=type_,
             )
         elif isinstance(parameters, Mapping):
-            given = with_values(context, (*path, "parameters"), parameters)
-            _unknown_parameters(context, (*path, "parameters"), given, [type_])
-            declared = {key: value for key, value in given.items() if key in words_of(FAULTS[type_].parameters)}
-            effective = FAULTS[type_].parameters.all_inside(declared) if in_pods else declared
+            given = reject_nulls_and_references(context, (*path, "parameters"), parameters)
+            _check_unknown_parameters(context, (*path, "parameters"), given, [type_])
+            declared = {key: value for key, value in given.items() if key in document_keys(FAULTS[type_].parameters)}
+            effective = FAULTS[type_].parameters.with_pod_defaults(declared) if in_pods else declared
             if (
-                _validated(context, (*path, "parameters"), type_, effective) is not None
+                _validate_parameters(context, (*path, "parameters"), type_, effective) is not None
                 # Defaults are not stored, so that a step can still override the author's parameters.
-                and are_plain(context, (*path, "parameters"), declared)
+                and check_serializable(context, (*path, "parameters"), declared)
             ):
                 resolved.append(ResolvedFault(type_, declared))
-    return tuple(resolved) if len(context.problems.found) == problem_count and len(resolved) == len(faults) else None
+    return tuple(resolved) if len(context.problems.recorded) == problem_count and len(resolved) == len(faults) else None
 
 
-def step_faults(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
+def resolve_step_faults(
+    context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
+) -> tuple[ResolvedFault, ...] | None:
     """Return the faults of the raw step at `context.path` with complete parameters, or None if it is invalid."""
     name = step.get("scenario")
     inline = step.get("faults")
@@ -91,26 +93,28 @@ def step_faults(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> 
     if not (isinstance(inline, list) or (isinstance(name, str) and name)) or not isinstance(parameters, Mapping):
         return None  # Structural validation reports this.
     path = (*context.path, "parameters")
-    problem_count = len(context.problems.found)
-    overrides = with_values(context, path, parameters)
-    in_pods = any(step.get(field) for field in PODS)
+    problem_count = len(context.problems.recorded)
+    overrides = reject_nulls_and_references(context, path, parameters)
+    in_pods = any(step.get(field) for field in POD_TARGET_FIELDS)
     if isinstance(inline, list):
-        faults = scenario_faults(
-            Use(context.origin, (*context.path, "faults"), context.problems), inline, in_pods=in_pods
+        faults = resolve_fault_list(
+            ValidationContext(context.origin, (*context.path, "faults"), context.problems), inline, in_pods=in_pods
         )
     else:
-        faults = _look_up(context, str(name), scenarios)
+        faults = _look_up_scenario(context, str(name), scenarios)
     if faults is None:
         return None
-    _unknown_parameters(context, path, overrides, [fault.type for fault in faults], _OF_PODS if in_pods else {})
+    _check_unknown_parameters(
+        context, path, overrides, [fault.type for fault in faults], _POD_FIELD_HINTS if in_pods else {}
+    )
     resolved: list[ResolvedFault] = []
     for fault in faults:
         model = FAULTS[fault.type].parameters
-        fault_parameters = {key: value for key, value in overrides.items() if key in words_of(model)}
-        fault_parameters = model.merged(fault.parameters, fault_parameters)
+        fault_parameters = {key: value for key, value in overrides.items() if key in document_keys(model)}
+        fault_parameters = model.merge(fault.parameters, fault_parameters)
         if in_pods:
-            fault_parameters = _in_pods(context, path, fault.type, fault_parameters)
-        elif model.only_in_pods:
+            fault_parameters = _adapt_to_pods(context, path, fault.type, fault_parameters)
+        elif model.requires_pods:
             context.problems.add(
                 context.origin,
                 context.path,
@@ -121,21 +125,21 @@ def step_faults(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> 
             context.problems.add(
                 context.origin, (*path, "calls"), "calls, and no pods", FieldConflict("targetPods; on a node, `proxy`")
             )
-        complete = _validated(context, path, fault.type, fault_parameters)
-        if complete is not None and are_plain(context, path, complete):
+        complete = _validate_parameters(context, path, fault.type, fault_parameters)
+        if complete is not None and check_serializable(context, path, complete):
             resolved.append(ResolvedFault(fault.type, complete, FAULTS[fault.type].kind == "oneShot"))
-    return tuple(resolved) if len(context.problems.found) == problem_count else None
+    return tuple(resolved) if len(context.problems.recorded) == problem_count else None
 
 
-def _in_pods(context: Use, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
+def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
     """Check that a fault can target pods, and return its parameters for that case.
 
     The parameters must not name a target of their own. Without a process selection, the fault affects all processes of
     the pods.
     """
     model = FAULTS[type_].parameters
-    if not model.in_pods:
-        supported_types = [name for name in FAULTS if FAULTS[name].parameters.in_pods]
+    if not model.supports_pods:
+        supported_types = [name for name in FAULTS if FAULTS[name].parameters.supports_pods]
         context.problems.add(
             context.origin,
             context.path,
@@ -146,23 +150,25 @@ def _in_pods(context: Use, path: Path, type_: str, parameters: dict[str, Any]) -
         context.problems.add(
             context.origin, path, f"{type_} on the ports of pods", FieldConflict("`calls`, a host that they call")
         )
-    for name in WHERE:
+    for name in LOCATION_PARAMETERS:
         if name in parameters:
-            expected = _OF_PODS.get(
+            expected = _POD_FIELD_HINTS.get(
                 name, "`calls`, a host that they call" if name == "proxy" else "no such parameter here"
             )
             context.problems.add(context.origin, (*path, name), "another place than the pods", FieldConflict(expected))
-    return model.all_inside(parameters)
+    return model.with_pod_defaults(parameters)
 
 
-def _look_up(context: Use, name: str, scenarios: Scenarios) -> tuple[ResolvedFault, ...] | None:
+def _look_up_scenario(
+    context: ValidationContext, name: str, scenarios: ScenarioTable
+) -> tuple[ResolvedFault, ...] | None:
     if name in FAULTS:
         return (ResolvedFault(name, {}),)
     if name in scenarios:
         return scenarios[name]
-    if name in BUILT_IN:
-        return BUILT_IN[name]
-    valid_names = [*FAULTS, *scenarios, *(built_in for built_in in BUILT_IN if built_in not in scenarios)]
+    if name in BUILT_IN_SCENARIOS:
+        return BUILT_IN_SCENARIOS[name]
+    valid_names = [*FAULTS, *scenarios, *(built_in for built_in in BUILT_IN_SCENARIOS if built_in not in scenarios)]
     context.problems.add(
         context.origin,
         (*context.path, "scenario"),
@@ -173,8 +179,8 @@ def _look_up(context: Use, name: str, scenarios: Scenarios) -> tuple[ResolvedFau
     return None
 
 
-def _unknown_parameters(
-    context: Use,
+def _check_unknown_parameters(
+    context: ValidationContext,
     path: Path,
     parameters: Mapping[str, Any],
     types: list[str],
@@ -191,17 +197,19 @@ def _unknown_parameters(
                 context.problems.add(context.origin, (*path, key), actual, UnknownField(valid_keys), word=key)
 
 
-def _validated(context: Use, path: Path, type_: str, parameters: Mapping[str, Any]) -> dict[str, Any] | None:
-    model = fitted(FAULTS[type_].parameters, parameters, context.tell, path)
-    return None if model is None else model.complete()
+def _validate_parameters(
+    context: ValidationContext, path: Path, type_: str, parameters: Mapping[str, Any]
+) -> dict[str, Any] | None:
+    model = parse_model(FAULTS[type_].parameters, parameters, context.report, path)
+    return None if model is None else model.to_document()
 
 
-def are_plain(context: Use, path: Path, parameters: Mapping[str, Any]) -> bool:
+def check_serializable(context: ValidationContext, path: Path, parameters: Mapping[str, Any]) -> bool:
     """Report parameters that the replicated log cannot store, and return whether there are none.
 
     The parameters of a plug-in and the body of a message are untyped, so they can contain any number.
     """
-    invalid_keys = [key for key, value in parameters.items() if not is_plain({key: value}, limits.DOCUMENT_DEPTH)]
+    invalid_keys = [key for key, value in parameters.items() if not is_plain({key: value}, limits.MAX_DOCUMENT_DEPTH)]
     for key in invalid_keys:
         context.problems.add(
             context.origin,
@@ -212,8 +220,8 @@ def are_plain(context: Use, path: Path, parameters: Mapping[str, Any]) -> bool:
     return not invalid_keys
 
 
-def with_values(
-    context: Use, path: Path, parameters: Mapping[str, Any], body_key: str | None = "body"
+def reject_nulls_and_references(
+    context: ValidationContext, path: Path, parameters: Mapping[str, Any], body_key: str | None = "body"
 ) -> dict[str, Any]:
     """Report parameters that contain a null or a secret reference (`valueFrom`), and return the others.
 
@@ -222,19 +230,19 @@ def with_values(
     """
     accepted: dict[str, Any] = {}
     for key, value in parameters.items():
-        null_paths = nulls(value, (*path, key)) if key != body_key or value is None else ()
-        if key != "headers" and _refers(value):
+        null_paths = find_null_paths(value, (*path, key)) if key != body_key or value is None else ()
+        if key != "headers" and _has_secret_reference(value):
             expected = "a plain value: only headers of probes and hooks can be secrets of a peer"
             context.problems.add(context.origin, (*path, key), "valueFrom", InvalidValue(expected))
         elif invalid_paths := list(null_paths):
             for null_path in invalid_paths:
-                context.problems.add(context.origin, null_path, shown(None), A_VALUE)
+                context.problems.add(context.origin, null_path, format_value(None), MISSING_VALUE)
         else:
             accepted[key] = value
     return accepted
 
 
-def _refers(value: object) -> bool:
+def _has_secret_reference(value: object) -> bool:
     if isinstance(value, Mapping):
-        return "valueFrom" in value or any(map(_refers, value.values()))
-    return isinstance(value, list) and any(map(_refers, value))
+        return "valueFrom" in value or any(map(_has_secret_reference, value.values()))
+    return isinstance(value, list) and any(map(_has_secret_reference, value))

@@ -9,24 +9,24 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from raftchaos.model.checking_faults import Use, are_plain, with_values
-from raftchaos.model.fitting import fitted
+from raftchaos.model.checking_faults import ValidationContext, check_serializable, reject_nulls_and_references
+from raftchaos.model.fitting import parse_model
 from raftchaos.model.hooks import Hook
-from raftchaos.model.probes import PROBES, declared
-from raftchaos.model.problems import shown
-from raftchaos.model.resolved import HookAt, Phase, ResolvedHook, ResolvedProbe, ResolvedStep
-from raftchaos.model.steady_state import Probe, in_one_place, rule_of
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.problems import format_value
+from raftchaos.model.resolved import HookAt, ProbePhase, ResolvedHook, ResolvedProbe, ResolvedStep
+from raftchaos.model.steady_state import Probe, hoist_hiccup_seconds, resolve_source_nodes
 from raftchaos.model.violations import FieldConflict, UnknownReference
 
-_HOOK_AGAIN: Final = 5.0
-Said = Mapping[str, Mapping[str, Any]]
+_HOOK_RETRY_SECONDS: Final = 5.0
+ProbeArguments = Mapping[str, Mapping[str, Any]]
 """The `parameters` and `expect` of a probe, including all defaults."""
 
 
-_UNEVEN: Final = 5  # Real requests arrive unevenly.
+_TRAFFIC_MARGIN_SECONDS: Final = 5  # Real requests arrive unevenly.
 
 
-def probe_says(context: Use, probe: Mapping[str, Any]) -> Said | None:
+def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) -> ProbeArguments | None:
     """Validate the `parameters` and `expect` of the raw probe or hook at `context.path`.
 
     Return None if they are invalid, or if the probe has a structural error, which structural validation reports.
@@ -34,32 +34,34 @@ def probe_says(context: Use, probe: Mapping[str, Any]) -> Said | None:
     type_ = probe.get("type")
     if not isinstance(type_, str) or type_ not in PROBES:
         return None
-    probe = in_one_place(probe)
+    probe = hoist_hiccup_seconds(probe)
     arguments: dict[str, Mapping[str, Any]] = {}
-    problem_count = len(context.problems.found)
-    for section, model_class in (("parameters", declared(type_).parameters), ("expect", declared(type_).expect)):
+    problem_count = len(context.problems.recorded)
+    for section, model_class in (("parameters", probe_type(type_).parameters), ("expect", probe_type(type_).expect)):
         raw = probe.get(section, {})
         path = (*context.path, section)
         if not isinstance(raw, Mapping):
             return None
         body_key = "body" if section == "parameters" else None
-        model = fitted(model_class, with_values(context, path, raw, body_key), context.tell, path)
+        model = parse_model(
+            model_class, reject_nulls_and_references(context, path, raw, body_key), context.report, path
+        )
         if model is not None:
-            arguments[section] = model.complete()
-            are_plain(context, path, arguments[section])
+            arguments[section] = model.to_document()
+            check_serializable(context, path, arguments[section])
     is_complete = len(arguments) == 2  # A section with a failed expression adds no new problem.
-    return arguments if is_complete and len(context.problems.found) == problem_count else None
+    return arguments if is_complete and len(context.problems.recorded) == problem_count else None
 
 
-def resolved_probe(model: Probe, arguments: Said) -> ResolvedProbe:
+def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
     """Return a probe in the form that the replicated log stores."""
     return ResolvedProbe(
         name=model.name,
         type=model.type,
         parameters=arguments["parameters"],
         expect=arguments["expect"],
-        during=tuple(phase for phase in Phase if phase in model.during),
-        asked_by=rule_of(model.from_),
+        during=tuple(phase for phase in ProbePhase if phase in model.during),
+        asked_by=resolve_source_nodes(model.from_),
         interval_seconds=model.interval_seconds,
         timeout_seconds=model.timeout_seconds,
         hiccup_seconds=model.hiccup_seconds,
@@ -68,36 +70,40 @@ def resolved_probe(model: Probe, arguments: Said) -> ResolvedProbe:
     )
 
 
-def resolved_hook(model: Hook, arguments: Said) -> ResolvedHook:
+def resolve_hook(model: Hook, arguments: ProbeArguments) -> ResolvedHook:
     """Return a hook in the form that the replicated log stores: as a probe that is repeated until it gets a result."""
     probe = ResolvedProbe(
         name=model.name,
         type=model.type,
         parameters=arguments["parameters"],
         expect=arguments["expect"],
-        interval_seconds=_HOOK_AGAIN,
+        interval_seconds=_HOOK_RETRY_SECONDS,
         timeout_seconds=model.timeout_seconds,
     )
     return ResolvedHook(tuple(at for at in HookAt if at in model.at), probe)
 
 
-def check_load(context: Use, probe: ResolvedProbe, loads: Sequence[str]) -> None:
+def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads: Sequence[str]) -> None:
     """Check that the load to which a traffic probe refers exists."""
     name = probe.parameters.get("load")
     if probe.type == "traffic" and name is not None and name not in loads:
         violation = UnknownReference(
             tuple(loads), "" if loads else "the name of a load, and this orchestration has none"
         )
-        context.problems.add(context.origin, (*context.path, "parameters", "load"), shown(name), violation, word=name)
+        context.problems.add(
+            context.origin, (*context.path, "parameters", "load"), format_value(name), violation, word=name
+        )
 
 
-def shortest_stage(probe: ResolvedProbe) -> float:
+def min_stage_seconds(probe: ResolvedProbe) -> float:
     """Return the minimum duration of a search stage in which this probe can determine whether the service survives."""
     # The margin is needed because the tolerated burst is measured from the first sample to the last.
-    return probe.hiccup_seconds + (_UNEVEN if probe.type == "traffic" else 2 * probe.interval_seconds)
+    return probe.hiccup_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds)
 
 
-def check_thresholds(context: Use, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float) -> None:
+def check_thresholds(
+    context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float
+) -> None:
     """Report timings with which a probe could never reach a result.
 
     These are a latency threshold above the timeout, a step that ends before it can be evaluated, and a
@@ -114,11 +120,11 @@ def check_thresholds(context: Use, probe: ResolvedProbe, steps: Sequence[Resolve
             FieldConflict("a timeoutSeconds of no less than that"),
         )
     is_traffic_probe = probe.type == "traffic"
-    needed_seconds = shortest_stage(probe)
+    needed_seconds = min_stage_seconds(probe)
     shortest_stage_seconds = min(
         (step.duration_seconds for step in steps if step.stage is not None), default=needed_seconds
     )
-    if Phase.CHAOS in probe.during and shortest_stage_seconds < needed_seconds:
+    if ProbePhase.CHAOS in probe.during and shortest_stage_seconds < needed_seconds:
         actual = (
             f"{probe.hiccup_seconds}, and stages of {shortest_stage_seconds:g} s: "
             "too short to show what the service survives"
@@ -126,15 +132,15 @@ def check_thresholds(context: Use, probe: ResolvedProbe, steps: Sequence[Resolve
         expected = f"fewer seconds, or stages of at least {needed_seconds:g} s"
         context.problems.add(context.origin, (*context.path, "hiccupSeconds"), actual, FieldConflict(expected))
     interval = probe.interval_seconds
-    shortest_step_seconds = min((step.duration_seconds for step in steps if step.lasts), default=interval)
-    if Phase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
+    shortest_step_seconds = min((step.duration_seconds for step in steps if step.runs_full_duration), default=interval)
+    if ProbePhase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
         actual = (
             f"{interval:g}, and a step of {shortest_step_seconds:g} s: too short to see whether the service survives it"
         )
         expected = f"fewer seconds, or steps of at least {2 * interval:g} s"
         context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
     recovery_seconds = probe.success_threshold * interval
-    if Phase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within:
+    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within:
         actual = (
             f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
             f"and recoverWithinSeconds is {recover_within:g} s"

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from raftchaos.model.judged import ProbeSeen
-from raftchaos.model.problems import WrongExpression, shown
+from raftchaos.model.judged import StoredProbeSummary
+from raftchaos.model.problems import ExpressionError, format_value
 from raftchaos.model.violations import WrongType
 
 
-class StepSeen(NamedTuple):
+class EarlierStep(NamedTuple):
     """The outcome of an earlier step, as conditions see it."""
 
     name: str
@@ -20,13 +20,13 @@ class StepSeen(NamedTuple):
     """The number of times that its faults took effect, summed over all nodes."""
 
 
-def _known_of(probe: ProbeSeen) -> dict[str, float]:
+def _probe_variables(probe: StoredProbeSummary) -> dict[str, float]:
     counts: dict[str, float] = {"asked": probe.asked, "bad": probe.bad, "unknown": probe.unknown}
     return counts if probe.found is None else {**counts, "found": probe.found}
 
 
-def holds(
-    expression: str, variables: Mapping[str, Any], steps: Iterable[StepSeen], probes: Iterable[ProbeSeen]
+def evaluate_condition(
+    expression: str, variables: Mapping[str, Any], steps: Iterable[EarlierStep], probes: Iterable[StoredProbeSummary]
 ) -> bool:
     """Evaluate a condition, which can refer to the experiment's variables, to `steps` and to `probes`.
 
@@ -38,9 +38,9 @@ def holds(
     scope = {
         **variables,
         "steps": {step.name: {"status": step.status, "touched": step.touched} for step in steps},
-        "probes": {probe.name: _known_of(probe) for probe in probes},
+        "probes": {probe.name: _probe_variables(probe) for probe in probes},
     }
     value = evaluate(expression, scope)
     if not isinstance(value, bool):
-        raise WrongExpression(shown(value), WrongType("true or false"))
+        raise ExpressionError(format_value(value), WrongType("true or false"))
     return value

@@ -15,29 +15,29 @@ from raftchaos.model.assertions import Assertion
 from raftchaos.model.explore_document import Explore
 from raftchaos.model.hooks import Hook
 from raftchaos.model.load_document import Load
-from raftchaos.model.part import Checked, Part, Rule
-from raftchaos.model.resolved import RECOVER_WITHIN, SEED_MAX
+from raftchaos.model.part import Constraint, SpecModel, Validator
+from raftchaos.model.resolved import DEFAULT_RECOVER_WITHIN_SECONDS, MAX_SEED
 from raftchaos.model.rollouts import Rollout
 from raftchaos.model.safety import Safety
 from raftchaos.model.schedule_document import ScheduleField
 from raftchaos.model.steady_state import Probe
 from raftchaos.model.steps import ScenarioFault, Step
-from raftchaos.model.targets import TargetNodes, TargetPods, TargetService, one_way
-from raftchaos.model.values import Description, Duration, Name, fits
-from raftchaos.model.variables import VARIABLE_RULE, is_variable, no_value
+from raftchaos.model.targets import TargetNodes, TargetPods, TargetService, validate_pod_targets
+from raftchaos.model.values import Description, Duration, Name, fits_variable_limit
+from raftchaos.model.variables import VARIABLE_RULE, is_variable_name, validate_has_value
 from raftchaos.model.violations import Violation
 
 API_VERSION: Final = "raftchaos.io/v1"
 
 
 Variables = Annotated[
-    dict[Annotated[str, Rule(is_variable, VARIABLE_RULE)], Annotated[Any, Checked(no_value)]],
-    Rule(fits, f"at most {limits.VARIABLES:,} bytes, and numbers of 64 bits"),
+    dict[Annotated[str, Constraint(is_variable_name, VARIABLE_RULE)], Annotated[Any, Validator(validate_has_value)]],
+    Constraint(fits_variable_limit, f"at most {limits.MAX_VARIABLES_SIZE:,} bytes, and numbers of 64 bits"),
 ]
 """The values of an experiment's variables, by name."""
 
 
-class Metadata(Part):
+class Metadata(SpecModel):
     """The name, namespace, labels and annotations of a document."""
 
     name: Annotated[Name, "Name of the document: lower-case letters, digits and inner hyphens."]
@@ -50,7 +50,7 @@ class Metadata(Part):
     ] = {}
 
 
-class OrchestrationSpec(Part):
+class OrchestrationSpec(SpecModel):
     """The faults of an experiment, their targets, the conditions for passing, and the safety limits."""
 
     description: Annotated[Description, "The question that the experiment answers, for people."] = ""
@@ -69,7 +69,7 @@ class OrchestrationSpec(Part):
     variables: Annotated[Variables, "Values by name; `{{ name }}` stands for one of them elsewhere."] = {}
     steady_state: Annotated[
         list[Probe],
-        Meta(max_length=limits.PROBES),
+        Meta(max_length=limits.MAX_PROBES),
         "Conditions that the service must meet before the first fault (otherwise none is injected), while the "
         "steps run (otherwise the task is aborted), and after them.",
     ] = []
@@ -77,25 +77,25 @@ class OrchestrationSpec(Part):
         Duration,
         "How long after the last fault the service may need until the steady state holds again, in seconds, above "
         "0, at most a day; default 60.",
-    ] = RECOVER_WITHIN
+    ] = DEFAULT_RECOVER_WITHIN_SECONDS
     load: Annotated[
         list[Load],
-        Meta(max_length=limits.LOADS),
+        Meta(max_length=limits.MAX_LOADS),
         "Requests that a service gets from the acceptance of the task until its end.",
     ] = []
     steps: Annotated[
-        list[Step], Meta(min_length=1, max_length=limits.STEPS), "The steps, which run one after another."
+        list[Step], Meta(min_length=1, max_length=limits.MAX_STEPS), "The steps, which run one after another."
     ] = []
     explore: Annotated[
         Explore | None,
         "Instead of steps: a search for the smallest sets of faults that break the service, {entry, proxies, …}.",
     ] = None
     hooks: Annotated[
-        list[Hook], Meta(max_length=limits.HOOKS), "What is done before the first fault and at the end."
+        list[Hook], Meta(max_length=limits.MAX_HOOKS), "What is done before the first fault and at the end."
     ] = []
     assertions: Annotated[
         list[Assertion],
-        Meta(max_length=limits.PROBES),
+        Meta(max_length=limits.MAX_PROBES),
         "What else must be true for the task to pass, decided at its end on all that was recorded.",
     ] = []
     safety: Annotated[Safety, "Safety limits."] = Safety()
@@ -109,7 +109,7 @@ class OrchestrationSpec(Part):
     ] = "Forbid"
     max_iterations: Annotated[
         int,
-        Meta(ge=1, le=limits.ITERATIONS),
+        Meta(ge=1, le=limits.MAX_ITERATIONS),
         "How often the steps are run through, 1 to 1000; default 1. The first iteration with a failure is the last "
         "one.",
     ] = 1
@@ -122,10 +122,10 @@ class OrchestrationSpec(Part):
         Literal["never", "replacements"],
         "What happens if a process or a pod ends while a fault affects it: never (the default): the "
         "fault ends with it; replacements: what takes its place gets the fault for the rest of the time, at most "
-        f"{limits.REPLACEMENTS} times on each node. Not in the mode peerToPeer, where any node may take the rest.",
+        f"{limits.MAX_RETARGETS} times on each node. Not in the mode peerToPeer, where any node may take the rest.",
     ] = "never"
     seed: Annotated[
-        Annotated[int, Meta(ge=0, le=SEED_MAX)] | None,
+        Annotated[int, Meta(ge=0, le=MAX_SEED)] | None,
         "Seed of every random choice; default: a hash of the document's name.",
     ] = None
     steps_in_parallel: Annotated[
@@ -139,15 +139,15 @@ class OrchestrationSpec(Part):
     ] = None
     target_services: Annotated[
         list[TargetService],
-        Meta(max_length=limits.TARGET_SERVICES),
+        Meta(max_length=limits.MAX_STEP_SERVICES),
         "Instead of nodes: Kubernetes services whose pods are the targets. A step may name its own.",
     ] = []
 
     def validate(self) -> Violation | None:
-        return one_way(self.target_pods, self.target_services)
+        return validate_pod_targets(self.target_pods, self.target_services)
 
 
-class ChaosOrchestration(Part):
+class ChaosOrchestration(SpecModel):
     """An experiment: steps that inject faults, and the nodes or pods that they target."""
 
     api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
@@ -156,18 +156,18 @@ class ChaosOrchestration(Part):
     spec: Annotated[OrchestrationSpec, "The faults, their targets, and the safety limits."]
 
 
-class ScenarioSpec(Part):
+class ScenarioSpec(SpecModel):
     """A group of faults that are injected together."""
 
     description: Annotated[Description, "What the scenario simulates, for people."] = ""
     faults: Annotated[
         list[ScenarioFault],
-        Meta(min_length=1, max_length=limits.SCENARIO_FAULTS),
+        Meta(min_length=1, max_length=limits.MAX_SCENARIO_FAULTS),
         "The faults, each {type, parameters}.",
     ]
 
 
-class ChaosScenario(Part):
+class ChaosScenario(SpecModel):
     """A named group of faults with default parameters, which the steps of experiments can refer to."""
 
     api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]

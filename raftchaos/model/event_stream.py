@@ -10,11 +10,11 @@ from msgspec import Struct
 
 from raftchaos.errors import RaftchaosError
 
-LINE: int = 256 * 1024
+MAX_LINE_BYTES: int = 256 * 1024
 """The longest line that the decoder accepts, which is far longer than any event of raftchaos."""
 
 
-class Message(Struct, frozen=True):
+class ServerSentEvent(Struct, frozen=True):
     """An event in a stream. A client sends its `id` as Last-Event-ID to resume after it."""
 
     event: str
@@ -22,7 +22,7 @@ class Message(Struct, frozen=True):
     id: str = ""
 
 
-def encode(message: Message) -> bytes:
+def encode(message: ServerSentEvent) -> bytes:
     """Return an event in its wire format."""
     lines = [f"event: {message.event}"]
     if message.id:
@@ -43,35 +43,37 @@ class Decoder:
     """An incremental parser, which accepts a stream in chunks of any size."""
 
     def __init__(self) -> None:
-        self._rest = b""
+        self._partial_line = b""
         self._event = ""
         self._id = ""
         self._data: list[str] = []
 
     @property
-    def place(self) -> str:
+    def last_event_id(self) -> str:
         """The ID from which to resume the stream, or "" if none has been received."""
         return self._id
 
-    def feed(self, chunk: bytes) -> list[Message]:
+    def feed(self, chunk: bytes) -> list[ServerSentEvent]:
         """Return the events that this chunk completes.
 
         Raises:
             RaftchaosError: A line is longer than `MAX_LINE_BYTES`.
         """
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
-        if len(self._rest) > LINE or any(len(line) > LINE for line in lines):
-            raise RaftchaosError(f"found a line of more than {LINE} bytes in an event stream", hint="is this a peer?")
+        *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
+        if len(self._partial_line) > MAX_LINE_BYTES or any(len(line) > MAX_LINE_BYTES for line in lines):
+            raise RaftchaosError(
+                f"found a line of more than {MAX_LINE_BYTES} bytes in an event stream", hint="is this a peer?"
+            )
         messages = []
         for line in lines:
-            message = self._line(line.rstrip(b"\r").decode("utf-8", "replace"))
+            message = self._process_line(line.rstrip(b"\r").decode("utf-8", "replace"))
             if message is not None:
                 messages.append(message)
         return messages
 
-    def _line(self, line: str) -> Message | None:
+    def _process_line(self, line: str) -> ServerSentEvent | None:
         if not line:
-            message = Message(self._event or "message", "\n".join(self._data), self._id) if self._data else None
+            message = ServerSentEvent(self._event or "message", "\n".join(self._data), self._id) if self._data else None
             self._event = ""
             self._data = []
             return message

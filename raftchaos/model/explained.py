@@ -7,7 +7,7 @@ from typing import Final
 from raftchaos.model.api.tasks import TaskRow
 from raftchaos.model.statuses import NODE_DRAINED, NODE_REMOVED, InterruptReason, ReasonCategory, TaskStatus, Verdict
 
-_EXPLAINED: Final[dict[str, str]] = {
+_RUN_REASON_TEXTS: Final[dict[str, str]] = {
     InterruptReason.STEADY_STATE: "the service failed",
     InterruptReason.NOT_WELL: "the service was not healthy before the first fault, so none was injected",
     InterruptReason.UNKNOWN: "it is unknown whether the service is healthy",
@@ -20,22 +20,22 @@ _EXPLAINED: Final[dict[str, str]] = {
     NODE_REMOVED: "the node was removed",
 }
 CATEGORY_HEADINGS: Final = {
-    ReasonCategory.STEADY_STATE: _EXPLAINED[InterruptReason.STEADY_STATE],
-    ReasonCategory.NOT_WELL: _EXPLAINED[InterruptReason.NOT_WELL],
-    ReasonCategory.UNKNOWN: _EXPLAINED[InterruptReason.UNKNOWN],
+    ReasonCategory.STEADY_STATE: _RUN_REASON_TEXTS[InterruptReason.STEADY_STATE],
+    ReasonCategory.NOT_WELL: _RUN_REASON_TEXTS[InterruptReason.NOT_WELL],
+    ReasonCategory.UNKNOWN: _RUN_REASON_TEXTS[InterruptReason.UNKNOWN],
     ReasonCategory.ASSERTION: "an assertion does not hold",
     ReasonCategory.UNDECIDED: "it is unknown whether an assertion holds",
     ReasonCategory.NO_EVIDENCE: "",  # Its reasons need no introduction.
-    ReasonCategory.STEP_FAILED: _EXPLAINED[InterruptReason.STEP_FAILED],
+    ReasonCategory.STEP_FAILED: _RUN_REASON_TEXTS[InterruptReason.STEP_FAILED],
     ReasonCategory.DEADLINE: "deadline",
     ReasonCategory.HOOK: "hook",
 }
 """The words that introduce the reasons of a task."""
 
 
-def explained(run_reason: str) -> str:
+def explain_run_reason(run_reason: str) -> str:
     """Return the reason of a run in plain words. An error message from its node is returned unchanged."""
-    return _EXPLAINED.get(run_reason, run_reason)
+    return _RUN_REASON_TEXTS.get(run_reason, run_reason)
 
 
 def explain_task(task: TaskRow) -> str:
@@ -48,7 +48,7 @@ def _reason_texts(task: TaskRow) -> str:
     return "; ".join(reason.text for reason in task.reasons)
 
 
-def verdict_words(task: TaskRow) -> str:
+def explain_verdict(task: TaskRow) -> str:
     """Return one line that explains the verdict of a finished task."""
     service = task.service
     assertion_count = len(service.assertions) if service else 0

@@ -7,36 +7,44 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import ONCE, Checked, Expected, Part
+from raftchaos.model.part import UNIQUE_ITEMS, ErrorMessage, SpecModel, Validator
 from raftchaos.model.steps import ScenarioFault
-from raftchaos.model.values import Name, ProxyName, Token
+from raftchaos.model.values import HttpToken, Name, ProxyName
 from raftchaos.model.violations import InvalidValue, Violation
 
-_KINDS: Final = 16
-_KNOWN: Final = 200
-_ERROR_TEXTS: Final = 16
-_OF_HTTP: Final = ("authorization", "connection", "content-length", "cookie", "host", "transfer-encoding", "upgrade")
+_MAX_FAULT_KINDS: Final = 16
+_MAX_KNOWN_WEAK_SPOTS: Final = 200
+_MAX_ERROR_TEXTS: Final = 16
+_RESERVED_HEADERS: Final = (
+    "authorization",
+    "connection",
+    "content-length",
+    "cookie",
+    "host",
+    "transfer-encoding",
+    "upgrade",
+)
 
-_Proxies = Annotated[list[ProxyName], Meta(max_length=limits.EXPLORE_PROXIES), ONCE]
+_Proxies = Annotated[list[ProxyName], Meta(max_length=limits.MAX_EXPLORE_PROXIES), UNIQUE_ITEMS]
 _WeakSpot = Annotated[
     list[Annotated[str, Meta(max_length=256)]],
-    Meta(min_length=1, max_length=limits.EXPLORE_AT_ONCE),
-    Expected("a list of 1 to 3 faults for each weak spot: [[a.down, b.down]] is one, [[a.down], [b.down]] are two"),
+    Meta(min_length=1, max_length=limits.MAX_WEAK_SPOT_FAULTS),
+    ErrorMessage("a list of 1 to 3 faults for each weak spot: [[a.down, b.down]] is one, [[a.down], [b.down]] are two"),
 ]
 
 
-def _no_identity(header: str) -> Violation | None:
+def _validate_identity_header(header: str) -> Violation | None:
     """Check that a trial token can be appended to this header."""
     if header.lower() == "traceparent":
         return InvalidValue(
             "tracestate, which W3C Trace Context passes on with it: traceparent cannot hold another member"
         )
-    if header.lower() in _OF_HTTP:
+    if header.lower() in _RESERVED_HEADERS:
         return InvalidValue("a header that may get one more member, such as baggage")
     return None
 
 
-class DrawnFault(ScenarioFault):
+class ExploreFault(ScenarioFault):
     """A kind of fault that an exploration tries at its proxies."""
 
     name: Annotated[Name, "What findings call it, such as `down`; unique in the search."]
@@ -44,12 +52,12 @@ class DrawnFault(ScenarioFault):
 
 
 DEFAULT_FAULTS: Final = (
-    DrawnFault(name="down", type="http_error", parameters={"statusCode": 503}),
-    DrawnFault(name="slow", type="latency", parameters={"latencyMs": 3000}),
+    ExploreFault(name="down", type="http_error", parameters={"statusCode": 503}),
+    ExploreFault(name="slow", type="latency", parameters={"latencyMs": 3000}),
 )
 
 
-class Explore(Part):
+class Explore(SpecModel):
     """A search for the smallest sets of faults that break a service. Each participating request gets its own faults."""
 
     entry: Annotated[
@@ -60,17 +68,17 @@ class Explore(Part):
         _Proxies, Meta(min_length=1), "The proxies in front of what the service depends on; these get the faults."
     ]
     faults: Annotated[
-        list[DrawnFault],
-        Meta(min_length=1, max_length=_KINDS),
+        list[ExploreFault],
+        Meta(min_length=1, max_length=_MAX_FAULT_KINDS),
         "What is tried at each proxy, each {name, type, parameters}; if omitted, `down` (http_error with status "
         "503) and `slow` (latency of 3000 ms).",
     ] = []
     at_once: Annotated[
-        int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE), "How many faults a weak spot may need, 1 to 3; default 2."
+        int, Meta(ge=1, le=limits.MAX_WEAK_SPOT_FAULTS), "How many faults a weak spot may need, 1 to 3; default 2."
     ] = 2
     identity: Annotated[
-        Token,
-        Checked(_no_identity),
+        HttpToken,
+        Validator(_validate_identity_header),
         "The header that services copy into their own requests; default baggage. `none`: they pass nothing on, and all "
         "requests get one set of faults after another.",
     ] = "baggage"
@@ -86,13 +94,13 @@ class Explore(Part):
     ] = []
     known: Annotated[
         list[_WeakSpot],
-        Meta(max_length=_KNOWN),
+        Meta(max_length=_MAX_KNOWN_WEAK_SPOTS),
         "Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried, and do not "
         "fail the task.",
     ] = []
     error_texts: Annotated[
-        list[Annotated[str, Meta(min_length=1, max_length=limits.MATCH_TEXT)]],
-        Meta(max_length=_ERROR_TEXTS),
+        list[Annotated[str, Meta(min_length=1, max_length=limits.MAX_MATCH_LENGTH)]],
+        Meta(max_length=_MAX_ERROR_TEXTS),
         "A response of the entry has failed if its beginning, or the address of a redirect, has one of these texts.",
     ] = []
     look_only: Annotated[

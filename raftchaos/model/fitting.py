@@ -17,8 +17,16 @@ from typing import Annotated, Any, Final, Literal, Protocol, TypeVar, Union, get
 
 from msgspec import Meta
 
-from raftchaos.model.part import Checked, Expected, Part, Rule, Written, fields_of, words_of
-from raftchaos.model.problems import Origin, Path, Problems, shown
+from raftchaos.model.part import (
+    Constraint,
+    ErrorMessage,
+    Shorthand,
+    SpecModel,
+    Validator,
+    document_fields,
+    document_keys,
+)
+from raftchaos.model.problems import Origin, Path, Problems, format_value
 from raftchaos.model.violations import (
     Comparison,
     InvalidValue,
@@ -32,28 +40,28 @@ from raftchaos.model.violations import (
     WrongType,
 )
 
-P = TypeVar("P", bound=Part)
+ModelT = TypeVar("ModelT", bound=SpecModel)
 
-_PLAIN: Final = {str: "text", bool: "true or false", int: "a whole number", float: "a number"}
-_UNITS: Final = {"Ms": ("milliseconds", "ms"), "Seconds": ("seconds", "s")}
+_SCALAR_DESCRIPTIONS: Final = {str: "text", bool: "true or false", int: "a whole number", float: "a number"}
+_UNITS_BY_SUFFIX: Final = {"Ms": ("milliseconds", "ms"), "Seconds": ("seconds", "s")}
 """The name and symbol of a field's unit, by the suffix of the field's name."""
-_IN_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000}
-_FIELDS_SHOWN: Final = 12  # An error message does not list the fields of a larger mapping.
-_LARGEST: Final = 1e308  # A larger integer may overflow a float.
+_MS_PER_UNIT: Final = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000}
+_MAX_FIELDS_SHOWN: Final = 12  # An error message does not list the fields of a larger mapping.
+_MAX_FLOAT: Final = 1e308  # A larger integer may overflow a float.
 
 
-class Tell(Protocol):
+class ProblemReporter(Protocol):
     """A callback that receives validation problems."""
 
     def __call__(self, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
         """Record a problem. The arguments are those of `Problems.add`."""
 
 
-class _Unfit(Exception):
+class _InvalidValueError(Exception):
     """A value, or something inside it, is invalid. The problem has already been reported."""
 
 
-def fitted(model_class: type[P], data: object, report: Tell, path: Path = ()) -> P | None:
+def parse_model(model_class: type[ModelT], data: object, report: ProblemReporter, path: Path = ()) -> ModelT | None:
     """Build a model from plain data, or report all problems and return None.
 
     Validation is strict: "5" is not a number, 1 is not a boolean, and unknown fields are errors.
@@ -65,100 +73,102 @@ def fitted(model_class: type[P], data: object, report: Tell, path: Path = ()) ->
         path: The location of `data` within its document.
     """
     try:
-        model: P = _part(data, model_class, path, report)
-    except _Unfit:
+        model: ModelT = _parse_fields(data, model_class, path, report)
+    except _InvalidValueError:
         return None
     return model
 
 
-def read(model_class: type[P], data: object) -> P:
+def parse_model_or_raise(model_class: type[ModelT], data: object) -> ModelT:
     """Build a model from data that does not come from a file.
 
     Raises:
         InvalidDocument: The data is invalid.
     """
     problems = Problems()
-    model = fitted(model_class, data, partial(problems.add, Origin("parameters")))
+    model = parse_model(model_class, data, partial(problems.add, Origin("parameters")))
     problems.raise_if_any()
     assert model is not None, "data without problems yields a model"
     return model
 
 
-def _part(data: object, model_class: type[Part], path: Path, report: Tell) -> Any:
+def _parse_fields(data: object, model_class: type[SpecModel], path: Path, report: ProblemReporter) -> Any:
     if not isinstance(data, Mapping):
-        raise _told(report, path, data, WrongType("a mapping"))
-    normalized = model_class.written(data)
-    fields = fields_of(model_class)
+        raise _reject(report, path, data, WrongType("a mapping"))
+    normalized = model_class.normalize(data)
+    fields = document_fields(model_class)
     values = {}
     has_errors = False
     for field in fields:
-        if field.word in normalized:
+        if field.key in normalized:
             try:
-                values[field.name] = _value(normalized[field.word], field.type, (*path, field.word), report)
-            except _Unfit:
+                values[field.name] = _parse_value(normalized[field.key], field.type, (*path, field.key), report)
+            except _InvalidValueError:
                 has_errors = True
         elif field.required:
-            report((*path, field.word), "nothing", MissingField(f"this field ({field.text.rstrip('.')})"))
+            report((*path, field.key), "nothing", MissingField(f"this field ({field.description.rstrip('.')})"))
             has_errors = True
-    valid_keys = words_of(model_class)
+    valid_keys = document_keys(model_class)
     for key in (key for key in normalized if key not in valid_keys):
         report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
         has_errors = True
     if has_errors:
-        raise _Unfit
+        raise _InvalidValueError
     model = model_class(**values)
     if violation := model.validate():
-        raise _broken(report, path, normalized, violation)
+        raise _reject_with_fields(report, path, normalized, violation)
     return model
 
 
-def _value(value: Any, hint: Any, path: Path, report: Tell) -> Any:
+def _parse_value(value: Any, hint: Any, path: Path, report: ProblemReporter) -> Any:
     """Validate a value against a type annotation, and return the parsed value."""
     origin = get_origin(hint)
     arguments = get_args(hint)
     if origin is Annotated:
-        return _marked(value, arguments[0], arguments[1:], path, report)
+        return _parse_annotated(value, arguments[0], arguments[1:], path, report)
     if origin in (Union, UnionType):
-        return _either(value, arguments, path, report)
+        return _parse_union(value, arguments, path, report)
     if origin is Literal:
         if not isinstance(value, str) or value not in arguments:
-            report(path, shown(value), NotAChoice(arguments), word=value if isinstance(value, str) else "")
-            raise _Unfit
+            report(path, format_value(value), NotAChoice(arguments), word=value if isinstance(value, str) else "")
+            raise _InvalidValueError
         return value
     if origin is list:
         if not isinstance(value, list):
-            raise _told(report, path, value, WrongType("a list"))
+            raise _reject(report, path, value, WrongType("a list"))
         return [
             element
-            for _, element in _each(
+            for _, element in _parse_elements(
                 ((index, element, arguments[0]) for index, element in enumerate(value)), path, report
             )
         ]
     if origin is dict:
         if not isinstance(value, Mapping):
-            raise _told(report, path, value, WrongType("a mapping"))
-        _each(((key, key, arguments[0]) for key in value), path, report)
-        return dict(_each(((key, element, arguments[1]) for key, element in value.items()), path, report))
-    if isinstance(hint, type) and issubclass(hint, Part):
-        return _part(value, hint, path, report)
-    return _simple(value, hint, path, report) if hint in _PLAIN else value
+            raise _reject(report, path, value, WrongType("a mapping"))
+        _parse_elements(((key, key, arguments[0]) for key in value), path, report)
+        return dict(_parse_elements(((key, element, arguments[1]) for key, element in value.items()), path, report))
+    if isinstance(hint, type) and issubclass(hint, SpecModel):
+        return _parse_fields(value, hint, path, report)
+    return _parse_scalar(value, hint, path, report) if hint in _SCALAR_DESCRIPTIONS else value
 
 
-def _each(elements: Iterable[tuple[Any, Any, Any]], path: Path, report: Tell) -> list[tuple[Any, Any]]:
+def _parse_elements(
+    elements: Iterable[tuple[Any, Any, Any]], path: Path, report: ProblemReporter
+) -> list[tuple[Any, Any]]:
     """Parse the elements of a list or mapping, given as (key, value, type), and return (key, parsed value) pairs."""
     parsed = []
     has_errors = False
     for key, value, hint in elements:
         try:
-            parsed.append((key, _value(value, hint, (*path, key), report)))
-        except _Unfit:
+            parsed.append((key, _parse_value(value, hint, (*path, key), report)))
+        except _InvalidValueError:
             has_errors = True
     if has_errors:
-        raise _Unfit
+        raise _InvalidValueError
     return parsed
 
 
-def _either(value: Any, members: Iterable[Any], path: Path, report: Tell) -> Any:
+def _parse_union(value: Any, members: Iterable[Any], path: Path, report: ProblemReporter) -> Any:
     """Parse a value as the first member of a union that accepts it.
 
     If all members reject the value itself, their errors are combined into one. Errors in nested values are reported
@@ -175,74 +185,80 @@ def _either(value: Any, members: Iterable[Any], path: Path, report: Tell) -> Any
                 return None
             continue
         try:
-            return _value(value, member, path, collect)
-        except _Unfit:
+            return _parse_value(value, member, path, collect)
+        except _InvalidValueError:
             pass
     top_level = [violation for problem_path, _, violation, _ in problems if problem_path == path]
     if len(top_level) == len(problems) > 1:
         alternatives = tuple(dict.fromkeys(top_level))
-        raise _told(report, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
+        raise _reject(report, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
     for problem_path, actual, violation, word in problems:
         report(problem_path, actual, violation, word=word)
-    raise _Unfit
+    raise _InvalidValueError
 
 
-def _marked(value: Any, hint: Any, markers: Sequence[Any], path: Path, report: Tell) -> Any:
+def _parse_annotated(value: Any, hint: Any, markers: Sequence[Any], path: Path, report: ProblemReporter) -> Any:
     """Parse a value of an `Annotated` type. Constraints do not apply to an optional value that is None."""
     for marker in markers:
-        if isinstance(marker, Expected):
+        if isinstance(marker, ErrorMessage):
             try:
-                return _marked(value, hint, [other for other in markers if other is not marker], path, silent)
-            except _Unfit:
-                raise _broken(report, path, value, InvalidValue(marker.text)) from None
+                return _parse_annotated(
+                    value, hint, [other for other in markers if other is not marker], path, ignore_problem
+                )
+            except _InvalidValueError:
+                raise _reject_with_fields(report, path, value, InvalidValue(marker.text)) from None
     parsed = value
     for marker in markers:
-        if isinstance(marker, Written):
+        if isinstance(marker, Shorthand):
             try:
-                parsed = marker.meant(parsed)
+                parsed = marker.expand(parsed)
             except ValueError as error:
-                raise _broken(report, path, value, InvalidValue(str(error))) from None
-    parsed = _value(parsed, hint, path, report)
+                raise _reject_with_fields(report, path, value, InvalidValue(str(error))) from None
+    parsed = _parse_value(parsed, hint, path, report)
     if parsed is None and hint is not Any:
         return None
     for marker in markers:
         if isinstance(marker, Meta) and (violation := _validate_constraints(parsed, marker)):
-            raise _told(report, path, value, violation)
-        if isinstance(marker, Rule) and not marker.holds(parsed):
-            raise _broken(report, path, value, InvalidValue(marker.expected))
-        if isinstance(marker, Checked) and (violation := marker.validate(parsed)):
-            raise _broken(report, path, value, violation)
+            raise _reject(report, path, value, violation)
+        if isinstance(marker, Constraint) and not marker.predicate(parsed):
+            raise _reject_with_fields(report, path, value, InvalidValue(marker.expected))
+        if isinstance(marker, Validator) and (violation := marker.validate(parsed)):
+            raise _reject_with_fields(report, path, value, violation)
     return parsed
 
 
-def _simple(value: Any, scalar_type: type, path: Path, report: Tell) -> Any:
+def _parse_scalar(value: Any, scalar_type: type, path: Path, report: ProblemReporter) -> Any:
     if scalar_type is float and isinstance(value, int) and not isinstance(value, bool):
-        if abs(value) > _LARGEST:
-            raise _told(report, path, value, InvalidValue("a smaller number"))
+        if abs(value) > _MAX_FLOAT:
+            raise _reject(report, path, value, InvalidValue("a smaller number"))
         return float(value)
     if not isinstance(value, scalar_type) or (isinstance(value, bool) and scalar_type is not bool):
         needs_quotes = isinstance(value, int | float) and scalar_type is str
-        raise _told(
+        raise _reject(
             report,
             path,
             value,
-            WrongType("text (in quotes)" if needs_quotes else f"{_PLAIN[scalar_type]}{_unit(value, path)}"),
+            WrongType(
+                "text (in quotes)" if needs_quotes else f"{_SCALAR_DESCRIPTIONS[scalar_type]}{_unit_hint(value, path)}"
+            ),
         )
     if isinstance(value, float) and not math.isfinite(value):
-        raise _told(report, path, value, InvalidValue("a finite number"))
+        raise _reject(report, path, value, InvalidValue("a finite number"))
     return value
 
 
-def _unit(value: Any, path: Path) -> str:
+def _unit_hint(value: Any, path: Path) -> str:
     """Return advice for a string such as "300ms" in a numeric field: its unit, and the number to write instead."""
-    unit = next((candidate for suffix, candidate in _UNITS.items() if path and str(path[-1]).endswith(suffix)), None)
+    unit = next(
+        (candidate for suffix, candidate in _UNITS_BY_SUFFIX.items() if path and str(path[-1]).endswith(suffix)), None
+    )
     if unit is None or not isinstance(value, str) or not value[:1].isdigit():
         return ""
     unit_name, unit_symbol = unit
     duration = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?) ?(ms|s|m|min|h)", value)
     if duration is None:
         return f" of {unit_name}, without the unit"
-    number = f"{float(duration[1]) * _IN_MS[duration[2]] / _IN_MS[unit_symbol]:f}".rstrip("0").rstrip(".")
+    number = f"{float(duration[1]) * _MS_PER_UNIT[duration[2]] / _MS_PER_UNIT[unit_symbol]:f}".rstrip("0").rstrip(".")
     return f" of {unit_name}: write {number}"
 
 
@@ -269,26 +285,26 @@ def _validate_constraints(value: Any, meta: Meta) -> Violation | None:
     return None
 
 
-def _told(report: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
+def _reject(report: ProblemReporter, path: Path, value: object, violation: Violation) -> _InvalidValueError:
     """Report a problem with a value, and return the exception for the caller to raise."""
-    report(path, shown(value), violation)
-    return _Unfit()
+    report(path, format_value(value), violation)
+    return _InvalidValueError()
 
 
-def _broken(report: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
+def _reject_with_fields(report: ProblemReporter, path: Path, value: object, violation: Violation) -> _InvalidValueError:
     """Report a problem like `_reject`, but describe a small mapping by its keys and numbers.
 
     A rule on a mapping usually concerns which fields occur together, or how their numbers compare.
     """
-    if not isinstance(value, Mapping) or not 0 < len(value) <= _FIELDS_SHOWN:
-        return _told(report, path, value, violation)
+    if not isinstance(value, Mapping) or not 0 < len(value) <= _MAX_FIELDS_SHOWN:
+        return _reject(report, path, value, violation)
     descriptions = (
-        f"{key}: {shown(field_value)}" if isinstance(field_value, int | float) else str(key)
+        f"{key}: {format_value(field_value)}" if isinstance(field_value, int | float) else str(key)
         for key, field_value in value.items()
     )
     report(path, ", ".join(descriptions), violation)
-    return _Unfit()
+    return _InvalidValueError()
 
 
-def silent(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+def ignore_problem(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
     """Ignore a problem that another check reports."""

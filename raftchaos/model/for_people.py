@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.tasks import FaultView
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.hiding import HIDDEN, shown
+from raftchaos.model.hiding import HIDDEN, redact_secrets
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.probes import declared as probe_type
+from raftchaos.model.probes import probe_type
 from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.resolved import ResolvedOrchestration, ResolvedProbe, ResolvedStep
 from raftchaos.model.weak_spots import Exploration, Findings
@@ -25,52 +25,56 @@ def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False
     """Return a fault as the API shows it. The parameters of an exploration are omitted, since they are shown
     separately.
     """
-    return FaultView(type_, {} if type_ == EXPLORE else _parameters(type_, parameters), one_shot)
+    return FaultView(type_, {} if type_ == EXPLORE else _redact_fault_parameters(type_, parameters), one_shot)
 
 
-def _parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Redact a fault's parameters. If the fault's plug-in is not installed here, all of them are treated as secret."""
     if type_ == EXPLORE:
-        return {"exploration": to_plain(exploration_for_people(from_plain(parameters["exploration"], Exploration)))}
-    return shown(FAULTS[type_].parameters, parameters) if type_ in FAULTS else dict.fromkeys(parameters, HIDDEN)
+        return {"exploration": to_plain(redact_exploration(from_plain(parameters["exploration"], Exploration)))}
+    return (
+        redact_secrets(FAULTS[type_].parameters, parameters) if type_ in FAULTS else dict.fromkeys(parameters, HIDDEN)
+    )
 
 
-def experiment_for_people(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
     """Return an experiment with the secrets of all its parts, and the values of all variables, redacted."""
-    probes = map(_probe, experiment.steady_state)
-    hooks = tuple(replace(hook, asks=_probe(hook.asks)) for hook in experiment.hooks)
-    loads = (replace(load, sends=load_for_people(load.sends)) for load in experiment.load)
-    steps = tuple(map(_step, experiment.steps))
+    probes = map(_redact_probe, experiment.steady_state)
+    hooks = tuple(replace(hook, asks=_redact_probe(hook.asks)) for hook in experiment.hooks)
+    loads = (replace(load, sends=redact_load(load.sends)) for load in experiment.load)
+    steps = tuple(map(_redact_step, experiment.steps))
     variables = dict.fromkeys(experiment.variables, HIDDEN)
-    experiment = replace(experiment, explore=experiment.explore and exploration_for_people(experiment.explore))
+    experiment = replace(experiment, explore=experiment.explore and redact_exploration(experiment.explore))
     return replace(
         experiment, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables
     )
 
 
-def exploration_for_people(exploration: Exploration) -> Exploration:
+def redact_exploration(exploration: Exploration) -> Exploration:
     """Return an exploration with the secrets of its candidate faults redacted."""
     candidates = (
-        replace(candidate, parameters=_parameters(candidate.type, candidate.parameters))
+        replace(candidate, parameters=_redact_fault_parameters(candidate.type, candidate.parameters))
         for candidate in exploration.candidates
     )
     return replace(exploration, candidates=tuple(candidates))
 
 
-def findings_for_people(findings: Findings) -> Findings:
+def redact_findings(findings: Findings) -> Findings:
     """Return the findings of an exploration without the search's internal state."""
     return replace(findings, memory=b"")
 
 
-def load_for_people(parameters: LoadParameters) -> LoadParameters:
+def redact_load(parameters: LoadParameters) -> LoadParameters:
     """Return the parameters of a load with their secrets redacted."""
-    return from_plain(shown(LoadParameters, to_plain(parameters)), LoadParameters)
+    return from_plain(redact_secrets(LoadParameters, to_plain(parameters)), LoadParameters)
 
 
-def _probe(probe: ResolvedProbe) -> ResolvedProbe:
-    return replace(probe, parameters=shown(probe_type(probe.type).parameters, probe.parameters))
+def _redact_probe(probe: ResolvedProbe) -> ResolvedProbe:
+    return replace(probe, parameters=redact_secrets(probe_type(probe.type).parameters, probe.parameters))
 
 
-def _step(step: ResolvedStep) -> ResolvedStep:
-    faults = (replace(fault, parameters=_parameters(fault.type, fault.parameters)) for fault in step.faults)
+def _redact_step(step: ResolvedStep) -> ResolvedStep:
+    faults = (
+        replace(fault, parameters=_redact_fault_parameters(fault.type, fault.parameters)) for fault in step.faults
+    )
     return replace(step, faults=tuple(faults))

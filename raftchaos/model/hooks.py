@@ -6,18 +6,18 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
-from raftchaos.model.part import ONCE, Part
+from raftchaos.model.part import UNIQUE_ITEMS, SpecModel
 from raftchaos.model.values import StepName
 
 
-class Hook(Part):
+class Hook(SpecModel):
     """An HTTP request or a command. `parameters` and `expect` are the same as for a probe of that type."""
 
     name: Annotated[StepName, "Name of the hook, unique in the orchestration."]
     at: Annotated[
         list[Literal["start", "end"]],
         Meta(min_length=1),
-        ONCE,
+        UNIQUE_ITEMS,
         "When: start (before the first fault, which waits for it), end (after the last one is reverted and the "
         "service was watched), or both.",
     ]

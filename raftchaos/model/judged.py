@@ -7,14 +7,14 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.probe_counts import Under
+from raftchaos.model.probe_counts import CountsUnderFaults
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.records.record import Count, Finite, Record
 
 
-class Times(Record, frozen=True, array_like=True):
+class ResponseTimePercentiles(Record, frozen=True, array_like=True):
     """Percentiles of a probe's response times in one phase, in milliseconds."""
 
     p50: Count
@@ -22,10 +22,10 @@ class Times(Record, frozen=True, array_like=True):
     p99: Count
 
 
-class ProbeSeen(Record, frozen=True, omit_defaults=True):
+class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
     """The results of one steady-state probe over the whole task."""
 
-    name: Annotated[str, Meta(max_length=limits.NAME)]
+    name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     asked: Count = 0
     """The number of times that the probe ran. For traffic, the number of requests."""
     bad: Count = 0
@@ -34,33 +34,33 @@ class ProbeSeen(Record, frozen=True, omit_defaults=True):
     """The number of times that the probe could not be run."""
     found: Finite | None = None
     """The numeric value of the latest response, if the probe extracts one."""
-    under: Under = Under()
+    under: CountsUnderFaults = CountsUnderFaults()
     """The counts while faults were active."""
-    before: Times | None = None
+    before: ResponseTimePercentiles | None = None
     """The response times before the first fault, or None if there are none."""
-    faults: Times | None = None
+    faults: ResponseTimePercentiles | None = None
     """The response times while faults were active."""
-    after: Times | None = None
+    after: ResponseTimePercentiles | None = None
     """The response times after the last fault."""
     below_ms: Count = 0
     """The limit on the response time, or 0 if there is none."""
-    whole: Under = Under()
+    whole: CountsUnderFaults = CountsUnderFaults()
     """The counts from the first fault to the end of the task, including the time between faults."""
 
 
-class Asserted(Record, frozen=True, omit_defaults=True):
+class StoredAssertionResult(Record, frozen=True, omit_defaults=True):
     """The result of one assertion."""
 
-    name: Annotated[str, Meta(max_length=2 * limits.NAME)]
+    name: Annotated[str, Meta(max_length=2 * limits.MAX_NAME_LENGTH)]
     """The name of the assertion, as the document words it."""
-    claim: Annotated[str, Meta(max_length=limits.NAME)]
-    """The kind of assertion, as a value of `Claim`."""
+    claim: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
+    """The kind of assertion, as a value of `AssertionKind`."""
     reason: AssertionReason | Abridged
     held: bool | None = None
     """Whether the assertion held, or None if that is unknown."""
 
 
-class BrokeIn(Record, frozen=True, array_like=True):
+class BreachLocation(Record, frozen=True, array_like=True):
     """The step and the time at which a service lost its steady state."""
 
     step: Count
@@ -70,7 +70,7 @@ class BrokeIn(Record, frozen=True, array_like=True):
     """The time for which the faults of the step had been active."""
 
 
-class Judged(Record, frozen=True, omit_defaults=True):
+class Evaluation(Record, frozen=True, omit_defaults=True):
     """The evaluation of a task's service. If `broken`, `unknown` and `broke_in` are all None, the steady state held."""
 
     broken: SteadyStateReason | None = None
@@ -81,12 +81,12 @@ class Judged(Record, frozen=True, omit_defaults=True):
     """The time from the last fault until the steady state held again. None if it did not, or was not checked."""
     clients: SteadyStateReason | None = None
     """A summary of what the clients of the proxies experienced while the faults were active."""
-    broke_in: BrokeIn | None = None
+    broke_in: BreachLocation | None = None
     """The location of the breach. None if the service survived every step, or if that is unknown."""
     survived: SteadyStateReason | None = None
     """A summary of how long the faults were active, and how many requests were bad in that time."""
-    probes: tuple[ProbeSeen, ...] = ()
-    assertions: tuple[Asserted, ...] = ()
+    probes: tuple[StoredProbeSummary, ...] = ()
+    assertions: tuple[StoredAssertionResult, ...] = ()
     """The results of the assertions, in the order of the document."""
     anyway: SteadyStateReason | None = None
     """The reason why the step in `broke_in` may not have caused the breach, or None if it did."""

@@ -10,16 +10,16 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.hiding import SECRET_URL
-from raftchaos.model.part import ONCE, ONE_OR_MORE, Part, Rule
-from raftchaos.model.probes.base import TO_URL, is_url
+from raftchaos.model.part import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, SpecModel
+from raftchaos.model.probes.base import CONNECTS_TO_URL, is_url
 from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
-RECORD: Final = "{record}"
+RECORD_PLACEHOLDER: Final = "{record}"
 """The placeholder in a load's requests that is replaced by the name of a record."""
 
 Defect = Literal["lost", "doubled", "outOfOrder"]
 
-_PATHS: Final = {
+_PATH_PATTERNS: Final = {
     "redis": r"(/\d{0,4})?",
     "rediss": r"(/\d{0,4})?",
     "redis+sentinel": r"/[\w.-]{1,128}",
@@ -28,7 +28,7 @@ _PATHS: Final = {
     "kafka": r"/[A-Za-z0-9._-]{1,249}",
 }
 """The URL schemes of the data stores that a load can write to directly, each with the pattern of its path."""
-_QUERIES: Final = {
+_ALLOWED_QUERIES: Final = {
     "postgresql": ("sslmode=disable", "sslmode=require", "sslmode=verify-full"),
     "kafka": ("acks=1", "acks=all"),
 }
@@ -39,30 +39,30 @@ def protocol_of(url: str) -> str:
     if is_url(url):
         return "http"
     scheme, _, rest = url.partition("://")
-    if scheme not in _PATHS or not is_url(f"http://{rest}"):
+    if scheme not in _PATH_PATTERNS or not is_url(f"http://{rest}"):
         return ""
     parts = urlsplit(url)
     protocol = "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
-    if parts.query and parts.query not in _QUERIES.get(protocol, ()):
+    if parts.query and parts.query not in _ALLOWED_QUERIES.get(protocol, ()):
         return ""
-    return protocol if re.fullmatch(_PATHS[scheme], parts.path) else ""
+    return protocol if re.fullmatch(_PATH_PATTERNS[scheme], parts.path) else ""
 
 
 LoadUrl = Annotated[
     str,
-    Meta(max_length=limits.PROBE_TEXT),
-    Rule(
+    Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH),
+    Constraint(
         protocol_of,
         "a URL, such as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
         "redis+sentinel://HOST:PORT/NAME, kafka://HOST:PORT/TOPIC or "
         "postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
     ),
     SECRET_URL,
-    TO_URL,
+    CONNECTS_TO_URL,
 ]
 
 
-class Ledger(Part):
+class WriteAuditSpec(SpecModel):
     """A write audit. Each request writes a numbered record. After the faults, the records are read back and compared
     with the confirmed writes.
     """
@@ -79,7 +79,7 @@ class Ledger(Part):
         "checked; default false. For other stores the order is always checked.",
     ] = False
     allow: Annotated[
-        Annotated[list[Defect], ONCE, ONE_OR_MORE] | None,
+        Annotated[list[Defect], UNIQUE_ITEMS, ONE_OR_MORE] | None,
         "What does not fail the experiment, and is only counted: lost, doubled, outOfOrder; if omitted, none.",
     ] = None
     retries: Annotated[
@@ -90,7 +90,7 @@ class Ledger(Part):
     ] = 0
     settle_seconds: Annotated[
         float,
-        Meta(ge=0, le=limits.STEP_DURATION),
+        Meta(ge=0, le=limits.MAX_STEP_DURATION),
         "How long after the last fault the records are read, in seconds; default 15. A demoted Redis confirms writes "
         "for 11 s, and loses them only then. With `read`, records that are missing get as long again to show.",
     ] = 15.0
@@ -100,14 +100,14 @@ class Ledger(Part):
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
             return FieldConflict(f"ledger.read in the protocol of url, {protocol}")
-        if protocol == "http" and RECORD not in request:
+        if protocol == "http" and RECORD_PLACEHOLDER not in request:
             return FieldConflict(
-                f"{RECORD} in url, headers or body: it stands for the name of the record that is written"
+                f"{RECORD_PLACEHOLDER} in url, headers or body: it stands for the name of the record that is written"
             )
         if protocol == "http" and self.read is None:
             return MissingField("ledger.read: the URL at which the service shows the records")
-        if self.ordered and RECORD in (self.read or ""):
+        if self.ordered and RECORD_PLACEHOLDER in (self.read or ""):
             return FieldConflict(
-                f"ledger.ordered only if ledger.read has no {RECORD}: separate responses have no order"
+                f"ledger.ordered only if ledger.read has no {RECORD_PLACEHOLDER}: separate responses have no order"
             )
         return None

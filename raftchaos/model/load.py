@@ -7,16 +7,16 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.ledger import Ledger, LoadUrl, protocol_of
-from raftchaos.model.part import Part
+from raftchaos.model.ledger import LoadUrl, WriteAuditSpec, protocol_of
+from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import Address, FilePath
-from raftchaos.model.values import SentBody, SentHeaders, Token
+from raftchaos.model.values import HttpToken, RequestBody, RequestHeaders
 from raftchaos.model.violations import FieldConflict, Violation
 
-_LOAD_TIMEOUT: Final = 60.0
+_MAX_REQUEST_TIMEOUT_SECONDS: Final = 60.0
 
 
-class LoadParameters(Part):
+class LoadParameters(SpecModel):
     """Requests that are sent at a constant rate, whether or not the service responds (an open-loop load)."""
 
     url: Annotated[
@@ -27,26 +27,26 @@ class LoadParameters(Part):
     address: Annotated[Address | None, "HOST:PORT in place of a URL: connections are made and closed."] = None
     requests_per_second: Annotated[
         float,
-        Meta(gt=0, le=limits.LOAD_RATE),
+        Meta(gt=0, le=limits.MAX_LOAD_RATE),
         "Requests per second, in total over all sending nodes, above 0, at most 1000.",
     ]
-    method: Annotated[Token, "Method of the requests; default GET."] = "GET"
+    method: Annotated[HttpToken, "Method of the requests; default GET."] = "GET"
     headers: Annotated[
-        SentHeaders | None, "Headers of the requests by name. X-Request-ID is given to each request."
+        RequestHeaders | None, "Headers of the requests by name. X-Request-ID is given to each request."
     ] = None
-    body: Annotated[SentBody | None, "Body of the requests, text, or data that is sent as JSON."] = None
+    body: Annotated[RequestBody | None, "Body of the requests, text, or data that is sent as JSON."] = None
     ca_file: Annotated[
         FilePath | None, "File on the sending node with the trusted certificates (PEM), instead of the system's."
     ] = None
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
     timeout_seconds: Annotated[
         float,
-        Meta(gt=0, le=_LOAD_TIMEOUT),
+        Meta(gt=0, le=_MAX_REQUEST_TIMEOUT_SECONDS),
         "Seconds after its scheduled time at which a request without a complete response fails, above 0, at most "
         "60; default 5.",
     ] = 5.0
     ledger: Annotated[
-        Ledger | None,
+        WriteAuditSpec | None,
         "Each request writes a numbered record, and after the faults all that were confirmed must be there: `{}`, or "
         "{read, ordered, allow, retries, settleSeconds}.",
     ] = None

@@ -7,8 +7,8 @@ from typing import Annotated
 from msgspec import field
 
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedLoad
-from raftchaos.model.steady_state import From, rule_of
+from raftchaos.model.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
+from raftchaos.model.steady_state import SourceNodes, resolve_source_nodes
 from raftchaos.model.values import StepName
 
 
@@ -19,16 +19,16 @@ class Load(LoadParameters):
 
     name: Annotated[StepName, "Name of the load, unique in the orchestration; probes of traffic name it."]
     from_: Annotated[
-        From,
+        SourceNodes,
         "Which nodes send it: one (the default; another takes over if it is lost), targets, {names} or {selector}; "
         "they share the rate.",
     ] = field(default="one", name="from")
 
-    def asserted(self) -> tuple[ResolvedAssertion, ...]:
+    def implied_assertions(self) -> tuple[ResolvedAssertion, ...]:
         """Return the assertion that the write audit passes, if the load has one."""
-        return () if self.ledger is None else (ResolvedAssertion(Claim.LEDGER, 0.0, self.name),)
+        return () if self.ledger is None else (ResolvedAssertion(AssertionKind.LEDGER, 0.0, self.name),)
 
-    def resolved(self) -> ResolvedLoad:
+    def resolve(self) -> ResolvedLoad:
         """Return the load in the form that the replicated log stores."""
         parameters = LoadParameters(**{name: getattr(self, name) for name in LoadParameters.__struct_fields__})
-        return ResolvedLoad(self.name, parameters, rule_of(self.from_))
+        return ResolvedLoad(self.name, parameters, resolve_source_nodes(self.from_))

@@ -13,14 +13,22 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.checking import Document, check_form, check_together
+from raftchaos.model.checking import Document, check_structure, resolve_documents
 from raftchaos.model.documents import ChaosOrchestration
-from raftchaos.model.problems import WHOLE, Origin, Path, Problem, Problems, invalid, shown
+from raftchaos.model.problems import (
+    ROOT_PATH_TEXT,
+    Origin,
+    Path,
+    Problem,
+    Problems,
+    format_value,
+    invalid_document_error,
+)
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.schedule_document import Schedule as ScheduleDocument
+from raftchaos.model.schedule_document import ScheduleSpec as ScheduleDocument
 from raftchaos.model.schedules import Schedule
 from raftchaos.model.statuses import ConcurrencyPolicy
-from raftchaos.model.variables import ENVIRONMENT, Given, with_given
+from raftchaos.model.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
 from raftchaos.model.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
 from raftchaos.model.yaml_text import read_yaml
 
@@ -35,18 +43,18 @@ __all__ = [
 ]
 
 
-_NOTHING: Final = Given()
-_WITHHELD: Final = InvalidValue("another; those of --set are shown")
+_NO_OVERRIDES: Final = VariableOverrides()
+_REDACTED_VIOLATION: Final = InvalidValue("another; those of --set are shown")
 """The replacement for a violation whose facts could reveal the value of an environment variable."""
-_READ: Final = rf"{ENVIRONMENT}\W+(\w+)"
+_ENVIRONMENT_REFERENCE: Final = rf"{FROM_ENVIRONMENT_KEY}\W+(\w+)"
 
 
 def check_size(size: int, source: str) -> None:
     """Raise `InvalidDocument` if a file of `size` bytes is too large to be a document."""
-    if size > limits.DOCUMENT:
+    if size > limits.MAX_DOCUMENT_BYTES:
         actual = f"{size:,} bytes"
-        expected = f"a document of at most {limits.DOCUMENT:,} bytes"
-        raise invalid([Problem(source, WHOLE, 1, actual, SizeLimitExceeded(expected))])
+        expected = f"a document of at most {limits.MAX_DOCUMENT_BYTES:,} bytes"
+        raise invalid_document_error([Problem(source, ROOT_PATH_TEXT, 1, actual, SizeLimitExceeded(expected))])
 
 
 def load_documents(text: str | bytes, source: str) -> list[Document]:
@@ -54,7 +62,9 @@ def load_documents(text: str | bytes, source: str) -> list[Document]:
     return load_files([(source, text)])
 
 
-def load_files(files: Iterable[tuple[str, str | bytes]], overrides: Given = _NOTHING) -> list[Document]:
+def load_files(
+    files: Iterable[tuple[str, str | bytes]], overrides: VariableOverrides = _NO_OVERRIDES
+) -> list[Document]:
     """Load and validate the documents of several files, whose steps can refer to each other's scenarios.
 
     Args:
@@ -66,46 +76,52 @@ def load_files(files: Iterable[tuple[str, str | bytes]], overrides: Given = _NOT
     """
     files = list(files)
     problems = Problems()
-    documents = _loaded(files, overrides, problems)
-    if problems.found and overrides.environment:
+    documents = _load_and_validate(files, overrides, problems)
+    if problems.recorded and overrides.environment:
         # Load again with placeholders for the environment's values. A problem that changes depends on such a value,
         # so any part of its message may be a secret.
         masked = Problems()
-        _loaded(files, Given(overrides.settings, {name: f"${name}" for name in overrides.environment}), masked)
-        referenced = {name for _, text in files for name in re.findall(_READ, str(text))}
+        _load_and_validate(
+            files, VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}), masked
+        )
+        referenced = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
         description = (
             f"a value from {', '.join(f'${name}' for name in sorted(referenced & overrides.environment.keys()))}"
         )
-        safe_violations = {(problem.path, problem.violation) for problem in masked.found}
-        for index, problem in enumerate(problems.found):
-            if problem not in masked.found:
-                violation = problem.violation if (problem.path, problem.violation) in safe_violations else _WITHHELD
-                problems.found[index] = replace(problem, found=description, violation=violation, suggestion=None)
+        safe_violations = {(problem.path, problem.violation) for problem in masked.recorded}
+        for index, problem in enumerate(problems.recorded):
+            if problem not in masked.recorded:
+                violation = (
+                    problem.violation if (problem.path, problem.violation) in safe_violations else _REDACTED_VIOLATION
+                )
+                problems.recorded[index] = replace(problem, found=description, violation=violation, suggestion=None)
     problems.raise_if_any()
     return documents
 
 
-def _loaded(files: Iterable[tuple[str, str | bytes]], overrides: Given, problems: Problems) -> list[Document]:
+def _load_and_validate(
+    files: Iterable[tuple[str, str | bytes]], overrides: VariableOverrides, problems: Problems
+) -> list[Document]:
     documents: list[Document] = []
     for source, text in files:
         check_size(len(text), source)
-        decoded = _decoded(text, source, problems)
+        decoded = _decode_text(text, source, problems)
         if decoded is None:
             continue
         check_size(len(decoded.encode(errors="replace")), source)
-        problem_count = len(problems.found)
+        problem_count = len(problems.recorded)
         raw_documents = read_yaml(decoded, source, problems)
-        if not raw_documents and len(problems.found) == problem_count:
+        if not raw_documents and len(problems.recorded) == problem_count:
             origin = Origin(source, {(): 1})
             problems.add(
                 origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec")
             )
         checked = (
-            check_form(with_given(raw_document.data, overrides), raw_document.origin, problems)
+            check_structure(apply_overrides(raw_document.data, overrides), raw_document.origin, problems)
             for raw_document in raw_documents
         )
         documents.extend(document for document in checked if document is not None)
-    check_together(documents, problems)
+    resolve_documents(documents, problems)
     return documents
 
 
@@ -116,7 +132,7 @@ def resolve(documents: Sequence[Document]) -> list[ResolvedOrchestration]:
         InvalidDocument: A step refers to an unknown scenario, or has an invalid parameter.
     """
     problems = Problems()
-    resolved = check_together(documents, problems)
+    resolved = resolve_documents(documents, problems)
     problems.raise_if_any()
     return resolved
 
@@ -134,23 +150,23 @@ def parse_submission(document: object, source: str, scenarios: Sequence[object] 
     """
     problems = Problems()
     origin = Origin(source)
-    documents = [_parsed(document, origin, problems, (), "ChaosOrchestration")]
+    documents = [_parse_document(document, origin, problems, (), "ChaosOrchestration")]
     for index, scenario in enumerate(scenarios):
         documents.append(
-            _parsed(scenario, origin, problems, ("scenarios", index), "ChaosScenario", "ChaosOrchestration")
+            _parse_document(scenario, origin, problems, ("scenarios", index), "ChaosScenario", "ChaosOrchestration")
         )
-    resolved = check_together([document for document in documents if document is not None], problems)
+    resolved = resolve_documents([document for document in documents if document is not None], problems)
     problems.raise_if_any()
     return resolved[0]
 
 
-class Scheduled(NamedTuple):
+class ScheduleRequest(NamedTuple):
     """The `schedule` and `concurrencyPolicy` of a submitted document."""
 
     schedule: ScheduleDocument
     policy: ConcurrencyPolicy
 
-    def of(self, orchestration: ResolvedOrchestration) -> Schedule:
+    def to_schedule(self, orchestration: ResolvedOrchestration) -> Schedule:
         """Return the schedule as the cluster stores it, without the time at which it is due next."""
         spec = self.schedule
         starting_deadline = spec.starting_deadline_seconds
@@ -158,7 +174,7 @@ class Scheduled(NamedTuple):
         return Schedule(
             orchestration.name,
             orchestration,
-            spec.when(),
+            spec.to_timing(),
             self.policy,
             starting_deadline,
             history_limit,
@@ -166,39 +182,42 @@ class Scheduled(NamedTuple):
         )
 
 
-def parse_schedule(document: object) -> Scheduled | None:
+def parse_schedule(document: object) -> ScheduleRequest | None:
     """Return the schedule of a document that `parse_submission` has accepted, or None if it runs immediately."""
     if not isinstance(document, Mapping) or "schedule" not in document["spec"]:
         return None
-    checked = check_form(document, Origin(""), Problems())
+    checked = check_structure(document, Origin(""), Problems())
     if checked is None or not isinstance(checked.model, ChaosOrchestration) or checked.model.spec.schedule is None:
         return None
-    return Scheduled(checked.model.spec.schedule, ConcurrencyPolicy(checked.model.spec.concurrency_policy))
+    return ScheduleRequest(checked.model.spec.schedule, ConcurrencyPolicy(checked.model.spec.concurrency_policy))
 
 
 def check_scenario(document: object, source: str) -> None:
     """Validate a ChaosScenario that was submitted as data, and raise `InvalidDocument` if it is invalid."""
     problems = Problems()
-    checked = _parsed(document, Origin(source), problems, (), "ChaosScenario")
-    check_together([] if checked is None else [checked], problems)
+    checked = _parse_document(document, Origin(source), problems, (), "ChaosScenario")
+    resolve_documents([] if checked is None else [checked], problems)
     problems.raise_if_any()
 
 
-def _parsed(data: object, origin: Origin, problems: Problems, prefix: Path, *kinds: str) -> Document | None:
+def _parse_document(data: object, origin: Origin, problems: Problems, prefix: Path, *kinds: str) -> Document | None:
     """Validate the structure of a submitted document, which must be of one of the given kinds."""
-    if _too_deep(data):
+    if _is_too_deep(data):
         problems.add(
-            origin, prefix, f"more than {limits.DOCUMENT_DEPTH} levels", SizeLimitExceeded("a document of a few levels")
+            origin,
+            prefix,
+            f"more than {limits.MAX_DOCUMENT_DEPTH} levels",
+            SizeLimitExceeded("a document of a few levels"),
         )
         return None
-    document = check_form(data, origin, problems, prefix)
+    document = check_structure(data, origin, problems, prefix)
     if document is not None and document.kind not in kinds:
-        problems.add(origin, (*prefix, "kind"), shown(document.kind), NotAChoice(kinds[:1]))
+        problems.add(origin, (*prefix, "kind"), format_value(document.kind), NotAChoice(kinds[:1]))
         return None
     return document
 
 
-def _decoded(text: str | bytes, source: str, problems: Problems) -> str | None:
+def _decode_text(text: str | bytes, source: str, problems: Problems) -> str | None:
     if isinstance(text, str):
         return text.removeprefix("\ufeff")
     try:
@@ -211,10 +230,10 @@ def _decoded(text: str | bytes, source: str, problems: Problems) -> str | None:
         return None
 
 
-def _too_deep(data: object) -> bool:
+def _is_too_deep(data: object) -> bool:
     """Return whether data exceeds the nesting limit. This is iterative, because the data could overflow the stack."""
     level = [data]
-    for _ in range(limits.DOCUMENT_DEPTH + 1):
+    for _ in range(limits.MAX_DOCUMENT_DEPTH + 1):
         level = [
             child
             for value in level

@@ -10,12 +10,12 @@ from msgspec import Meta, field
 from raftchaos import limits
 from raftchaos.records.record import Record
 
-GROUPS: Final = 200
+MAX_GROUPS: Final = 200
 
-_Text = Annotated[str, Meta(max_length=limits.CALLER_TEXT)]
+_Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
 
 
-class Mandate(Record, frozen=True, omit_defaults=True):
+class Impersonation(Record, frozen=True, omit_defaults=True):
     """The Kubernetes identity behind an experiment.
 
     It only restricts, and never grants rights: wherever the experiment affects Kubernetes, this user must also be
@@ -25,7 +25,7 @@ class Mandate(Record, frozen=True, omit_defaults=True):
     user: _Text = ""
     """The user's name according to the Kubernetes API server, or "" if the user is unknown."""
     uid: _Text = ""
-    groups: Annotated[tuple[_Text, ...], Meta(max_length=GROUPS)] = ()
+    groups: Annotated[tuple[_Text, ...], Meta(max_length=MAX_GROUPS)] = ()
     extra: Mapping[str, tuple[_Text, ...]] = field(default_factory=dict)
     """The additional attributes that the API server has for the user, which authorizers may consult."""
     within: _Text = ""

@@ -10,26 +10,26 @@ from typing import Final
 
 from raftchaos import limits
 
-NAME_RULE: Final = f"a name of at most {limits.NAME} lower-case letters, digits and inner hyphens"
-PROXY_NAME_RULE: Final = f"a name of at most {limits.PROXY_NAME} letters, digits, and inner . _ : -"
-POD_NAME_RULE: Final = f"a name of at most {limits.POD_NAME} lower-case letters, digits, and inner . and -"
-STEP_NAME_RULE: Final = f"a name of at most {limits.NAME} printable characters, without / and outer spaces"
-LABEL_RULE: Final = f"at most {limits.LABEL} letters, digits, and . _ - / within"
+NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} lower-case letters, digits and inner hyphens"
+PROXY_NAME_RULE: Final = f"a name of at most {limits.MAX_PROXY_NAME_LENGTH} letters, digits, and inner . _ : -"
+POD_NAME_RULE: Final = f"a name of at most {limits.MAX_POD_NAME_LENGTH} lower-case letters, digits, and inner . and -"
+STEP_NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} printable characters, without / and outer spaces"
+LABEL_RULE: Final = f"at most {limits.MAX_LABEL_LENGTH} letters, digits, and . _ - / within"
 COMMAND_RULE: Final = "a file name of the peer's plug-in folder first, then the arguments, without NUL characters"
 
-NAME_LETTERS: Final = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+NAME_PATTERN: Final = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 """`NAME_RULE` as a regular expression, without the length limit."""
 
-POD_NAME_LETTERS: Final = rf"{NAME_LETTERS}(?:\.{NAME_LETTERS})*"
+POD_NAME_PATTERN: Final = rf"{NAME_PATTERN}(?:\.{NAME_PATTERN})*"
 """`POD_NAME_RULE` as a regular expression, without the length limit."""
 
-NEVER: Final = "kube-system"
+FORBIDDEN_NAMESPACE: Final = "kube-system"
 """The namespace that is never a target: without the Kubernetes components in it, an experiment could not be stopped."""
-PROTECTED: Final = (NEVER, "kube-public", "kube-node-lease")
+SYSTEM_NAMESPACES: Final = (FORBIDDEN_NAMESPACE, "kube-public", "kube-node-lease")
 """The namespaces that belong to Kubernetes itself."""
 
-_NAME = re.compile(NAME_LETTERS)
-_POD_NAME = re.compile(POD_NAME_LETTERS)
+_NAME = re.compile(NAME_PATTERN)
+_POD_NAME = re.compile(POD_NAME_PATTERN)
 _PROXY_NAME = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._:-]*[A-Za-z0-9_])?")
 _LABEL = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._/-]*[A-Za-z0-9])?")
 _PROGRAM = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
@@ -37,27 +37,27 @@ _PROGRAM = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
 def is_name(text: str) -> bool:
     """Return whether a string is a DNS label, as the names of nodes, experiments and scenarios must be."""
-    return len(text) <= limits.NAME and _NAME.fullmatch(text) is not None
+    return len(text) <= limits.MAX_NAME_LENGTH and _NAME.fullmatch(text) is not None
 
 
 def is_pod_name(text: str) -> bool:
     """Return whether a string is a valid name for a Kubernetes pod."""
-    return len(text) <= limits.POD_NAME and _POD_NAME.fullmatch(text) is not None
+    return len(text) <= limits.MAX_POD_NAME_LENGTH and _POD_NAME.fullmatch(text) is not None
 
 
 def is_proxy_name(text: str) -> bool:
     """Return whether a string is a valid proxy name. Toxiproxy clients use names such as `redis:6379`."""
-    return len(text) <= limits.PROXY_NAME and _PROXY_NAME.fullmatch(text) is not None
+    return len(text) <= limits.MAX_PROXY_NAME_LENGTH and _PROXY_NAME.fullmatch(text) is not None
 
 
 def is_step_name(text: str) -> bool:
     """Return whether a string is a valid step name: short, printable, without slashes or surrounding spaces."""
-    return 0 < len(text) <= limits.NAME and text.isprintable() and text == text.strip() and "/" not in text
+    return 0 < len(text) <= limits.MAX_NAME_LENGTH and text.isprintable() and text == text.strip() and "/" not in text
 
 
 def is_label(text: str) -> bool:
     """Return whether a string is a valid label key or value."""
-    return len(text) <= limits.LABEL and _LABEL.fullmatch(text) is not None
+    return len(text) <= limits.MAX_LABEL_LENGTH and _LABEL.fullmatch(text) is not None
 
 
 def is_command(argv: list[str]) -> bool:

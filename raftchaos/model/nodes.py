@@ -17,7 +17,7 @@ class NodeStatus(StrEnum):
     FAILED = "failed"
 
 
-class Trouble(Record, frozen=True, array_like=True):
+class NodeIncident(Record, frozen=True, array_like=True):
     """A period in which a node was unhealthy, or the instant at which its peer restarted."""
 
     what: str
@@ -58,7 +58,7 @@ class Node(Record, frozen=True):
     """The names of the receivers that the node notifies while it is the leader."""
     environment: str = ""
     """The only environment whose experiments the node accepts, or "" if it accepts all."""
-    troubles: tuple[Trouble, ...] = ()
+    troubles: tuple[NodeIncident, ...] = ()
     """The most recent incidents, oldest first."""
 
     @property

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from raftchaos import limits
 from raftchaos.model.names import NAME_RULE, is_name
 from raftchaos.model.problem_text import format_choices
-from raftchaos.model.problems import shown
+from raftchaos.model.problems import format_value
 from raftchaos.model.violations import (
     DuplicateName,
     InvalidValue,
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 
 WEBHOOK: Final = "webhook"
 SLACK: Final = "slack"
-TYPES: Final = (WEBHOOK, SLACK)
+NOTIFIER_TYPES: Final = (WEBHOOK, SLACK)
 URL_RULE: Final = "an https:// URL, or http:// to a loopback address"
-_ONLY: Final = "only"
+_ONLY_KEY: Final = "only"
 _FAILURES: Final = "failures"
-_FIELDS: Final = {WEBHOOK: ("name", "type", "url", "secret-file"), SLACK: ("name", "type", "url-file")}
+_REQUIRED_FIELDS: Final = {WEBHOOK: ("name", "type", "url", "secret-file"), SLACK: ("name", "type", "url-file")}
 _LOOPBACK: Final = re.compile(r"127\.\d+\.\d+\.\d+|localhost|::1")
 
 
@@ -64,7 +64,7 @@ def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, 
             entry["type"],
             entry.get("url", ""),
             entry.get("secret-file") or entry["url-file"],
-            _ONLY in entry,
+            _ONLY_KEY in entry,
         )
         for entry in entries
     )
@@ -73,32 +73,34 @@ def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, 
 def check_notifiers(value: object, origin: Origin, problems: Problems) -> None:
     """Validate the value of `notifiers` in a configuration file, and add any errors to `problems`."""
     if not isinstance(value, list):
-        problems.add(origin, ("notifiers",), shown(value), WrongType("a list of {name, type, …}"))
+        problems.add(origin, ("notifiers",), format_value(value), WrongType("a list of {name, type, …}"))
         return
-    if len(value) > limits.NOTIFIERS:
+    if len(value) > limits.MAX_NOTIFIERS:
         problems.add(
-            origin, ("notifiers",), f"{len(value)} notifiers", SizeLimitExceeded(f"at most {limits.NOTIFIERS}")
+            origin, ("notifiers",), f"{len(value)} notifiers", SizeLimitExceeded(f"at most {limits.MAX_NOTIFIERS}")
         )
     used_names: set[str] = set()
     for index, entry in enumerate(value):
         path = ("notifiers", index)
-        if not isinstance(entry, dict) or entry.get("type") not in TYPES:
-            problems.add(origin, path, shown(entry), WrongType(f"a notifier of the type {format_choices(TYPES)}"))
+        if not isinstance(entry, dict) or entry.get("type") not in NOTIFIER_TYPES:
+            problems.add(
+                origin, path, format_value(entry), WrongType(f"a notifier of the type {format_choices(NOTIFIER_TYPES)}")
+            )
             continue
-        required_keys = _FIELDS[entry["type"]]
-        for key in sorted(entry.keys() - {*required_keys, _ONLY}):
+        required_keys = _REQUIRED_FIELDS[entry["type"]]
+        for key in sorted(entry.keys() - {*required_keys, _ONLY_KEY}):
             problems.add(origin, (*path, key), "an unknown field", UnknownField(required_keys), word=key)
-        if entry.get(_ONLY, _FAILURES) != _FAILURES:
-            problems.add(origin, (*path, _ONLY), shown(entry[_ONLY]), NotAChoice((_FAILURES,)))
+        if entry.get(_ONLY_KEY, _FAILURES) != _FAILURES:
+            problems.add(origin, (*path, _ONLY_KEY), format_value(entry[_ONLY_KEY]), NotAChoice((_FAILURES,)))
         for key in required_keys:
             if violation := _validate_field(key, entry.get(key)):
-                problems.add(origin, (*path, key), "a URL" if "url" in key else shown(entry.get(key)), violation)
+                problems.add(origin, (*path, key), "a URL" if "url" in key else format_value(entry.get(key)), violation)
         if entry.get("name") in used_names:
             problems.add(origin, (*path, "name"), f"{entry['name']} again", DuplicateName("each name once"))
         used_names.add(str(entry.get("name")))
 
 
-def good_url(text: str) -> bool:
+def is_secure_url(text: str) -> bool:
     """Return whether a URL is well-formed and safe from eavesdropping: HTTPS, or HTTP to a loopback address."""
     try:
         parts = urlsplit(text)
@@ -107,7 +109,7 @@ def good_url(text: str) -> bool:
     except ValueError:
         return False
     is_local_http = parts.scheme == "http" and host is not None and _LOOPBACK.fullmatch(host) is not None
-    is_well_formed = len(text) <= limits.PROBE_TEXT and bool(host) and port != 0 and not parts.username
+    is_well_formed = len(text) <= limits.MAX_PROBE_TEXT_LENGTH and bool(host) and port != 0 and not parts.username
     is_well_formed = is_well_formed and not re.search(r"[\x00-\x20\x7f]", text)
     return is_well_formed and (parts.scheme == "https" or is_local_http)
 
@@ -117,4 +119,4 @@ def _validate_field(key: str, value: Any) -> Violation | None:
         return WrongType("a text")
     if key == "name" and not is_name(value):
         return InvalidValue(NAME_RULE)
-    return InvalidValue(URL_RULE) if key == "url" and not good_url(value) else None
+    return InvalidValue(URL_RULE) if key == "url" and not is_secure_url(value) else None

@@ -20,31 +20,31 @@ INTERNAL: Final = object()
 """The annotation of a field that cannot be set in a document."""
 
 
-class Rule(NamedTuple):
+class Constraint(NamedTuple):
     """An annotation with a predicate that a value must satisfy, in addition to its type and range."""
 
-    holds: Callable[[Any], object]
+    predicate: Callable[[Any], object]
     expected: str
     """A description of the valid values, for the error message."""
 
 
-class Checked(NamedTuple):
+class Validator(NamedTuple):
     """An annotation with a function that validates a value and can say what is wrong with it."""
 
     validate: Callable[[Any], Violation | None]
     """A function that returns the violation, or None if the value is valid."""
 
 
-class Expected(NamedTuple):
+class ErrorMessage(NamedTuple):
     """An annotation that replaces all errors in a value by a single one, which says that `text` was expected."""
 
     text: str
 
 
-class Written(NamedTuple):
+class Shorthand(NamedTuple):
     """An annotation that allows an alternative notation for a value."""
 
-    meant: Callable[[Any], Any]
+    expand: Callable[[Any], Any]
     """A function that converts the notation to the regular form, before the value is validated.
 
     It receives values of any type, and returns those that it does not recognize unchanged. To reject a value, it raises
@@ -52,35 +52,35 @@ class Written(NamedTuple):
     """
 
 
-class Schema(Struct, frozen=True, eq=False):
+class SchemaOverride(Struct, frozen=True, eq=False):
     """An annotation that replaces the JSON schema which would be derived from the type."""
 
-    said: Mapping[str, Any]
+    schema: Mapping[str, Any]
 
 
 def _as_list(value: Any) -> Any:
     return value if value is None or isinstance(value, list | dict) else [value]
 
 
-ONE_OR_MORE: Final = Written(_as_list)
+ONE_OR_MORE: Final = Shorthand(_as_list)
 """The annotation of a list that may be written as its single element."""
-OR_DATA: Final = Written(
+TEXT_OR_JSON: Final = Shorthand(
     lambda value: json.dumps(value, ensure_ascii=False) if isinstance(value, dict | list) else value
 )
 """The annotation of a string that may be written as a mapping or list, which is then encoded as JSON."""
-ONCE: Final = Rule(lambda names: len(set(names)) == len(names), "each name once")
+UNIQUE_ITEMS: Final = Constraint(lambda names: len(set(names)) == len(names), "each name once")
 """The annotation of a list that must not contain duplicates."""
 
 
-class _ByName(StructMeta):
+class _KeywordOnlyMeta(StructMeta):
     """A metaclass that makes fields keyword-only, so that subclasses can add required fields after optional ones."""
 
-    def __new__(mcs, *args: Any, **options: Any) -> _ByName:
+    def __new__(mcs, *args: Any, **options: Any) -> _KeywordOnlyMeta:
         return super().__new__(mcs, *args, **{"kw_only": True, **options})
 
 
 @dataclass_transform(field_specifiers=(field,), kw_only_default=True, frozen_default=True)
-class Part(Struct, metaclass=_ByName, frozen=True, rename="camel"):
+class SpecModel(Struct, metaclass=_KeywordOnlyMeta, frozen=True, rename="camel"):
     """The base class of every mapping in a document.
 
     Each field is annotated with a description, or with `INTERNAL` if documents cannot set it. Documents spell field
@@ -88,7 +88,7 @@ class Part(Struct, metaclass=_ByName, frozen=True, rename="camel"):
     """
 
     @classmethod
-    def written(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+    def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
         """Rewrite the raw mapping before it is validated. Subclasses override this to accept other notations."""
         return data
 
@@ -96,28 +96,28 @@ class Part(Struct, metaclass=_ByName, frozen=True, rename="camel"):
         """Check that the individually valid fields are consistent. Return the violation, or None if they are."""
         return None
 
-    def complete(self) -> dict[str, Any]:
+    def to_document(self) -> dict[str, Any]:
         """Return the fields as plain data under their document keys, with defaults and without None values."""
-        values = ((field.word, getattr(self, field.name)) for field in fields_of(type(self)))
-        return {key: _plain(value) for key, value in values if value is not None}
+        values = ((field.key, getattr(self, field.name)) for field in document_fields(type(self)))
+        return {key: _to_plain_data(value) for key, value in values if value is not None}
 
 
-class Field(NamedTuple):
+class FieldInfo(NamedTuple):
     """The declaration of a field that documents can set."""
 
     name: str
     """The name of the Python attribute."""
-    word: str
+    key: str
     """The name in documents."""
     type: Any
-    text: str
+    description: str
     required: bool
     default: Any
     """The default value, or None if the field is required."""
 
 
 @cache
-def fields_of(model: type[Part]) -> tuple[Field, ...]:
+def document_fields(model: type[SpecModel]) -> tuple[FieldInfo, ...]:
     """Return the fields of a model that documents can set.
 
     Raises:
@@ -137,7 +137,7 @@ def fields_of(model: type[Part]) -> tuple[Field, ...]:
         if struct_field.default_factory is not NODEFAULT:
             default = struct_field.default_factory()
         fields.append(
-            Field(
+            FieldInfo(
                 struct_field.name,
                 struct_field.encode_name,
                 struct_field.type,
@@ -150,21 +150,21 @@ def fields_of(model: type[Part]) -> tuple[Field, ...]:
 
 
 @cache
-def words_of(model: type[Part]) -> tuple[str, ...]:
+def document_keys(model: type[SpecModel]) -> tuple[str, ...]:
     """Return the keys that documents can use in a model."""
-    return tuple(field.word for field in fields_of(model))
+    return tuple(field.key for field in document_fields(model))
 
 
-def part_in(hint: Any) -> type[Part] | None:
+def find_nested_model(hint: Any) -> type[SpecModel] | None:
     """Return the model class within a type such as `list[Step]` or `TargetNodes | None`, if there is one."""
-    if isinstance(hint, type) and issubclass(hint, Part):
+    if isinstance(hint, type) and issubclass(hint, SpecModel):
         return hint
-    return next(filter(None, map(part_in, get_args(hint))), None)
+    return next(filter(None, map(find_nested_model, get_args(hint))), None)
 
 
-def _plain(value: Any) -> Any:
-    if isinstance(value, Part):
-        return value.complete()
+def _to_plain_data(value: Any) -> Any:
+    if isinstance(value, SpecModel):
+        return value.to_document()
     if isinstance(value, dict):
-        return {key: _plain(child) for key, child in value.items()}
-    return [*map(_plain, value)] if isinstance(value, list) else value
+        return {key: _to_plain_data(child) for key, child in value.items()}
+    return [*map(_to_plain_data, value)] if isinstance(value, list) else value

@@ -6,21 +6,21 @@ from typing import Final
 
 from raftchaos.records.record import Count, Record
 
-KUBELET: Final = "kube-probe/"
+KUBELET_USER_AGENT: Final = "kube-probe/"
 """The prefix of the kubelet's User-Agent, unless the pod's probe sets another one."""
-GRPC: Final = "/grpc.health.v1.Health/Check"
+GRPC_HEALTH_PATH: Final = "/grpc.health.v1.Health/Check"
 
-SPARED: Final = "kubeletProbes"
+KUBELET_PROBES_SAFETY_NET: Final = "kubeletProbes"
 """The name of the safety net that exempts the kubelet's requests from proxy faults."""
 
 
-class PodProbe(Record, frozen=True, array_like=True):
+class KubeletProbe(Record, frozen=True, array_like=True):
     """An HTTP, gRPC or TCP probe of a pod."""
 
     port: Count
     path: str = ""
     """The path and query of the request. It is `GRPC_HEALTH_PATH` for a gRPC probe, and empty for a TCP probe."""
-    agent: str = KUBELET
+    agent: str = KUBELET_USER_AGENT
     """The prefix of the request's User-Agent."""
     tls: bool = False
     """Whether the request is encrypted, so that only the pod can read it."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from raftchaos.records.record import Count, Record
 
 
-class Under(Record, frozen=True, array_like=True):
+class CountsUnderFaults(Record, frozen=True, array_like=True):
     """The results of a probe while faults were active."""
 
     asked: Count = 0
@@ -18,6 +18,6 @@ class Under(Record, frozen=True, array_like=True):
     outage_ms: Count = 0
     """The longest period in which no request was served."""
 
-    def plus(self, other: Under) -> Under:
+    def plus(self, other: CountsUnderFaults) -> CountsUnderFaults:
         """Return the combination of both: the sums of the counts, and the longer outage."""
-        return Under(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))
+        return CountsUnderFaults(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))

@@ -22,15 +22,15 @@ from raftchaos.model.violations import ChoiceViolation, MissingField, Violation
 Path = tuple[str | int, ...]
 """The field names and list indexes that lead from the root of a document to a value."""
 
-WHOLE: Final = "(document)"
+ROOT_PATH_TEXT: Final = "(document)"
 """The text that stands for the empty path in messages."""
 
-A_VALUE: Final = MissingField("a value; remove this line to use the default")
+MISSING_VALUE: Final = MissingField("a value; remove this line to use the default")
 """The violation of a key without a value. If that were allowed, an empty `names:` would select every node."""
 
-_SHOWN = 60  # Messages truncate longer values.
+_MAX_VALUE_CHARS = 60  # Messages truncate longer values.
 _MAX_REPORTED_CHOICES = 100  # A document can define thousands of names, and each problem would repeat them.
-_COMPARED = 100  # Comparing a typo with one candidate takes up to 0.25 ms.
+_MAX_SPELLING_CANDIDATES = 100  # Comparing a typo with one candidate takes up to 0.25 ms.
 
 
 class Problem(Struct, frozen=True):
@@ -54,7 +54,9 @@ class Problem(Struct, frozen=True):
         facts: dict[str, Any] = to_builtins(self.violation)
         facts.pop("requirement", None)  # It is part of `expected`.
         if isinstance(self.violation, ChoiceViolation):
-            facts["choices"] = [_printable(choice) for choice in self.violation.choices[:_MAX_REPORTED_CHOICES]]
+            facts["choices"] = [
+                _escape_unprintable(choice) for choice in self.violation.choices[:_MAX_REPORTED_CHOICES]
+            ]
         return {
             **facts,
             "file": self.file,
@@ -71,7 +73,7 @@ class Problem(Struct, frozen=True):
         return f"{location}: {self.path}: {self.message}"
 
 
-class WrongExpression(Exception):
+class ExpressionError(Exception):
     """An expression cannot be evaluated. The arguments are those of `Problems.add`."""
 
     def __init__(self, actual: str, violation: Violation, *, word: str = "") -> None:
@@ -87,7 +89,7 @@ class Origin(Struct, frozen=True):
     file: str
     lines: Mapping[Path, int] | None = None
     """The line on which each value starts, or None if the document was not parsed from text."""
-    spoiled: Set[Path] = frozenset()
+    unreadable_paths: Set[Path] = frozenset()
     """The values that could not be read. Each has been reported once, and further problems inside it are suppressed."""
 
     def line(self, path: Path) -> int | None:
@@ -99,16 +101,16 @@ class Origin(Struct, frozen=True):
                 return self.lines[path[:end]]
         return 1
 
-    def is_spoiled(self, path: Path) -> bool:
+    def is_unreadable(self, path: Path) -> bool:
         """Return whether the value or one of its ancestors could not be read."""
-        return bool(self.spoiled) and any(path[:end] in self.spoiled for end in range(len(path) + 1))
+        return bool(self.unreadable_paths) and any(path[:end] in self.unreadable_paths for end in range(len(path) + 1))
 
 
 class Problems(Struct):
     """A collection of problems, without duplicates and in the order of their discovery."""
 
-    found: list[Problem] = field(default_factory=list)
-    _seen: set[Problem] = field(default_factory=set)
+    recorded: list[Problem] = field(default_factory=list)
+    _recorded_set: set[Problem] = field(default_factory=set)
 
     def add(self, origin: Origin, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
         """Record a problem, unless it is already recorded or lies in a value that could not be read.
@@ -120,59 +122,59 @@ class Problems(Struct):
             violation: The rule that it breaks.
             word: The word as written, for which the most similar of the violation's choices is suggested.
         """
-        if origin.is_spoiled(path):
+        if origin.is_unreadable(path):
             return
         # A file of nothing but typos must not take seconds to refuse, and only its first problems are reported.
-        worth_suggesting = word and len(self.found) < 4 * limits.PROBLEMS_SHOWN
-        suggestion = _suggestion(word, violation) if worth_suggesting else None
+        worth_suggesting = word and len(self.recorded) < 4 * limits.MAX_PROBLEMS_SHOWN
+        suggestion = _suggest_correction(word, violation) if worth_suggesting else None
         problem = Problem(
-            _printable(origin.file),
-            _printable(path_text(path)),
+            _escape_unprintable(origin.file),
+            _escape_unprintable(format_path(path)),
             origin.line(path),
-            _printable(actual),
+            _escape_unprintable(actual),
             violation,
             suggestion,
         )
-        if problem not in self._seen:  # Two faults of a scenario may both reject the same parameter.
-            self._seen.add(problem)
-            self.found.append(problem)
+        if problem not in self._recorded_set:  # Two faults of a scenario may both reject the same parameter.
+            self._recorded_set.add(problem)
+            self.recorded.append(problem)
 
     def raise_if_any(self) -> None:
         """Raise `InvalidDocument` if any problem has been recorded."""
-        if self.found:
-            raise invalid(self.found)
+        if self.recorded:
+            raise invalid_document_error(self.recorded)
 
 
-def invalid(problems: Sequence[Problem]) -> InvalidDocument:
+def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
     """Return an error that lists the problems by file and line. `details["problems"]` has them as dicts."""
     files = list(dict.fromkeys(problem.file for problem in problems))
     ordered = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
-    lines = [f"  {problem}" for problem in ordered[: limits.PROBLEMS_SHOWN]]
+    lines = [f"  {problem}" for problem in ordered[: limits.MAX_PROBLEMS_SHOWN]]
     if len(ordered) > len(lines):
         lines.append(f"  … and {len(ordered) - len(lines)} more")
     return InvalidDocument(
         str(ordered[0]) if len(ordered) == 1 else "\n".join([f"{len(ordered)} problems in {', '.join(files)}", *lines]),
         details={
-            "problems": [problem.to_dict() for problem in ordered[: limits.PROBLEMS_SHOWN]],
+            "problems": [problem.to_dict() for problem in ordered[: limits.MAX_PROBLEMS_SHOWN]],
             "count": len(ordered),
         },
     )
 
 
-def path_text(path: Path) -> str:
+def format_path(path: Path) -> str:
     """Format a path as in `spec.steps[1].durationSeconds`."""
     text = ""
     for segment in path:
         if isinstance(segment, int):
             text += f"[{segment}]"
-        elif segment.replace("_", "a").replace("-", "a").isalnum() and len(segment) <= _SHOWN:
+        elif segment.replace("_", "a").replace("-", "a").isalnum() and len(segment) <= _MAX_VALUE_CHARS:
             text += f".{segment}" if text else segment
         else:
-            text += f"[{_short(json.dumps(segment, ensure_ascii=False))}]"
-    return text or WHOLE
+            text += f"[{_truncate(json.dumps(segment, ensure_ascii=False))}]"
+    return text or ROOT_PATH_TEXT
 
 
-def shown(value: object) -> str:
+def format_value(value: object) -> str:
     """Describe a value in a few words, for an error message."""
     if value is None:
         return "nothing (null)"
@@ -183,7 +185,7 @@ def shown(value: object) -> str:
     if isinstance(value, float) and not math.isfinite(value):
         return "no finite number (" + ("nan" if math.isnan(value) else "infinity") + ")"
     if isinstance(value, int | float):
-        return _number(value)
+        return _format_number(value)
     if isinstance(value, Mapping):
         return "a mapping" if value else "an empty mapping"
     if isinstance(value, Sequence):
@@ -194,68 +196,70 @@ def shown(value: object) -> str:
 def quote_name(name: object) -> str:
     """Return a name in quotes, shortened for a message. Other values are described by `format_value`."""
     if isinstance(name, str) and name:
-        return _short(json.dumps(name, ensure_ascii=False))
-    return shown(name)
+        return _truncate(json.dumps(name, ensure_ascii=False))
+    return format_value(name)
 
 
-def nulls(value: object, path: Path) -> Iterator[Path]:
+def find_null_paths(value: object, path: Path) -> Iterator[Path]:
     """Yield the path of every null within a value, which is itself located at `path`."""
     if value is None:
         yield path
     elif isinstance(value, Mapping | list):
         children = value.items() if isinstance(value, Mapping) else enumerate(value)
         for key, child in children:
-            yield from nulls(child, (*path, key))
+            yield from find_null_paths(child, (*path, key))
 
 
-def nearest(word: str, candidates: Iterable[str]) -> str | None:
+def closest_match(word: str, candidates: Iterable[str]) -> str | None:
     """Return the candidate of which `word` is probably a misspelling, or None.
 
     Case, hyphens and underscores are ignored. Only the first `_MAX_SPELLING_CANDIDATES` are compared by similarity.
     """
-    if len(word) > 2 * limits.NAME:
+    if len(word) > 2 * limits.MAX_NAME_LENGTH:
         return None
     candidates = list(candidates)
-    by_normalized = {_fold(candidate): candidate for candidate in candidates}
-    if _fold(word) in by_normalized:
-        return by_normalized[_fold(word)]
+    by_normalized = {_normalize_word(candidate): candidate for candidate in candidates}
+    if _normalize_word(word) in by_normalized:
+        return by_normalized[_normalize_word(word)]
     import difflib  # Imported lazily, so that commands start faster.
 
-    matches = difflib.get_close_matches(_fold(word), list(by_normalized)[:_COMPARED], n=1, cutoff=0.6)
+    matches = difflib.get_close_matches(
+        _normalize_word(word), list(by_normalized)[:_MAX_SPELLING_CANDIDATES], n=1, cutoff=0.6
+    )
     return by_normalized[matches[0]] if matches else None
 
 
 def spelling_hint(word: str, valid_words: Iterable[str]) -> DidYouMean | ValidChoices:
     """Return the hint for an unknown word: the valid word that resembles it, or else all valid words."""
     candidates = tuple(valid_words)
-    suggestion = nearest(word, candidates)
+    suggestion = closest_match(word, candidates)
     return DidYouMean(word, (suggestion,)) if suggestion else ValidChoices(candidates)
 
 
-def _suggestion(word: str, violation: Violation) -> str | None:
+def _suggest_correction(word: str, violation: Violation) -> str | None:
     if not isinstance(violation, ChoiceViolation):
         return None
     if len(violation.choices) == 1 and not violation.requirement:
         return None  # The expectation is that one word already.
-    return nearest(word, violation.choices)
+    return closest_match(word, violation.choices)
 
 
-def _fold(word: str) -> str:
+def _normalize_word(word: str) -> str:
     return word.lower().replace("_", "").replace("-", "")
 
 
-def _number(value: float) -> str:
+def _format_number(value: float) -> str:
     if isinstance(value, int) and value.bit_length() > 126:
         return f"a number of more than {37} digits"
     return repr(value)
 
 
-def _printable(text: str) -> str:
+def _escape_unprintable(text: str) -> str:
     """Escape all characters that could disturb a terminal or cannot be encoded as UTF-8."""
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape", "surrogatepass").decode() for char in text
     )
 
 
-def _short(text: str) -> str:
-    return text if len(text) <= _SHOWN else text[: _SHOWN - 1] + "…"
+def _truncate(text: str) -> str:
+    return text if len(text) <= _MAX_VALUE_CHARS else text[: _MAX_VALUE_CHARS - 1] + "…"

@@ -13,9 +13,9 @@ from typing import Any, Final, Literal, NamedTuple
 Provider = Literal["anthropic", "gemini", "openai", "s3", "stripe"]
 
 _MESSAGE: Final = "raftchaos: this error was injected by an experiment"
-_TOO_MANY: Final = 429
+_TOO_MANY_REQUESTS: Final = 429
 
-_KINDS: Final[Mapping[Provider, Mapping[int, str]]] = {
+_ERROR_TYPES: Final[Mapping[Provider, Mapping[int, str]]] = {
     "anthropic": {
         400: "invalid_request_error",
         401: "authentication_error",
@@ -51,14 +51,14 @@ _KINDS: Final[Mapping[Provider, Mapping[int, str]]] = {
 }
 """Each provider's error type by HTTP status. The entries for 400 and 500 are the defaults for 4xx and 5xx."""
 
-_CODES: Final = {
+_ERROR_CODES: Final = {
     ("openai", 401): "invalid_api_key",
     ("openai", 429): "rate_limit_exceeded",
     ("stripe", 402): "card_declined",
     ("stripe", 429): "rate_limit",
 }
 
-_LIMITED: Final[Mapping[Provider, Mapping[str, str]]] = {
+_RATE_LIMIT_HEADERS: Final[Mapping[Provider, Mapping[str, str]]] = {
     "anthropic": {"anthropic-ratelimit-requests-limit": "50", "anthropic-ratelimit-requests-remaining": "0"},
     "openai": {"x-ratelimit-limit-requests": "500", "x-ratelimit-remaining-requests": "0"},
     "stripe": {"Stripe-Rate-Limited-Reason": "global-rate"},
@@ -66,7 +66,7 @@ _LIMITED: Final[Mapping[Provider, Mapping[str, str]]] = {
 """The headers that each provider sends with status 429."""
 
 
-class Shape(NamedTuple):
+class ProviderErrorResponse(NamedTuple):
     """The content type, body and headers of an error response."""
 
     content_type: str
@@ -74,19 +74,19 @@ class Shape(NamedTuple):
     headers: Mapping[str, str]
 
 
-def error_of(provider: Provider, status: int) -> Shape:
+def provider_error_response(provider: Provider, status: int) -> ProviderErrorResponse:
     """Return the response that a provider sends with a status from 400 to 599."""
-    error_type = _KINDS[provider].get(status) or _KINDS[provider][status // 100 * 100]
+    error_type = _ERROR_TYPES[provider].get(status) or _ERROR_TYPES[provider][status // 100 * 100]
     if provider == "s3":
         text = f"<Error><Code>{error_type}</Code><Message>{_MESSAGE}</Message><RequestId>raftchaos</RequestId></Error>"
-        return Shape("application/xml", f'<?xml version="1.0" encoding="UTF-8"?>\n{text}', {})
+        return ProviderErrorResponse("application/xml", f'<?xml version="1.0" encoding="UTF-8"?>\n{text}', {})
     error = {"type": error_type, "message": _MESSAGE}
-    code = _CODES.get((provider, status))
+    code = _ERROR_CODES.get((provider, status))
     bodies: dict[Provider, Any] = {
         "anthropic": {"type": "error", "error": error, "request_id": "req_raftchaos"},
         "gemini": {"error": {"code": status, "message": _MESSAGE, "status": error_type}},
         "openai": {"error": {**error, "param": None, "code": code}},
         "stripe": {"error": {**error, "code": code} if code else error},
     }
-    headers = _LIMITED.get(provider, {}) if status == _TOO_MANY else {}
-    return Shape("application/json", json.dumps(bodies[provider]), headers)
+    headers = _RATE_LIMIT_HEADERS.get(provider, {}) if status == _TOO_MANY_REQUESTS else {}
+    return ProviderErrorResponse("application/json", json.dumps(bodies[provider]), headers)

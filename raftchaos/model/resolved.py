@@ -18,23 +18,23 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.mandate import Mandate
+from raftchaos.model.mandate import Impersonation
 from raftchaos.model.parameters.common import CommonParameters
-from raftchaos.model.pod_probes import PodProbe
+from raftchaos.model.pod_probes import KubeletProbe
 from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.weak_spots import Exploration, Faults
+from raftchaos.model.weak_spots import Exploration, FaultSet
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
 
-SEED_MAX: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
-RECOVER_WITHIN: Final = 60.0
-HICCUP: Final = 5
+MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
+DEFAULT_RECOVER_WITHIN_SECONDS: Final = 60.0
+DEFAULT_HICCUP_SECONDS: Final = 5
 """The default length of a burst of failures that a probe tolerates."""
 
-_Duration = Annotated[float, Meta(gt=0, le=limits.STEP_DURATION)]
-_Delay = Annotated[float, Meta(ge=0, le=limits.DEADLINE)]
-_Deadline = Annotated[float, Meta(gt=0, le=limits.DEADLINE)]
-_Retries = Annotated[int, Meta(ge=0, le=limits.STEP_RETRIES)]
-_Name = Annotated[str, Meta(max_length=limits.NAME)]
+_Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
+_Delay = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
+_Deadline = Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)]
+_Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
+_Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
 
 
 class OnNoTargets(StrEnum):
@@ -53,14 +53,14 @@ class TargetRule(Record, frozen=True, omit_defaults=True):
 
     names: tuple[str, ...] = ()
     selector: Mapping[str, str] = field(default_factory=dict)
-    count: Annotated[int, Meta(ge=1, le=limits.NODES)] | None = None
+    count: Annotated[int, Meta(ge=1, le=limits.MAX_NODES)] | None = None
     percent: Annotated[int, Meta(ge=1, le=100)] | None = None
 
 
 class ResolvedRollout(Record, frozen=True, omit_defaults=True):
     """A rollout: iterations of the steps on a growing subset of the targets."""
 
-    stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.STAGES)]
+    stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES)]
     """The size of each stage, as a `count` or a `percent`."""
     hold_seconds: _Delay
     """The time for which the service must stay healthy after a stage."""
@@ -80,7 +80,7 @@ class PodRule(Record, frozen=True, omit_defaults=True):
     names: tuple[str, ...] = ()
     node_selector: Mapping[str, str] = field(default_factory=dict)
     """The labels that a pod's Kubernetes node must have."""
-    count: Annotated[int, Meta(ge=1, le=limits.PODS)] | None = None
+    count: Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None = None
     percent: Annotated[int, Meta(ge=1, le=100)] | None = None
     container: str = ""
     """The container to target, or "" for the pod's first one."""
@@ -101,7 +101,7 @@ class Pod(Record, frozen=True):
     """The raftchaos node that can reach the pod."""
     ports: tuple[int, ...] = ()
     """The TCP ports that proxy faults affect."""
-    probes: tuple[PodProbe, ...] = ()
+    probes: tuple[KubeletProbe, ...] = ()
     """The kubelet's probes of these ports."""
 
     def __str__(self) -> str:
@@ -128,7 +128,7 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """Whether the fault cannot be reverted. It is recorded here so that the cluster can decide without the catalog."""
 
     def __post_init__(self) -> None:
-        if not is_plain(self.parameters, limits.DOCUMENT_DEPTH):
+        if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
             raise ValueError("parameters that are not plain data, or are nested too deeply")
 
     @cached_property
@@ -137,7 +137,7 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
         return CommonParameters.decode(self.parameters)
 
 
-class Stage(Record, frozen=True, omit_defaults=True):
+class StepStage(Record, frozen=True, omit_defaults=True):
     """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
 
     of: str
@@ -146,7 +146,7 @@ class Stage(Record, frozen=True, omit_defaults=True):
     """The name of the fault parameter that the search varies."""
     value: Finite
     """The parameter's value in this stage."""
-    drawn: Faults = ()
+    drawn: FaultSet = ()
     """In an exploration, the fault set that this step tries."""
 
 
@@ -185,16 +185,16 @@ class ResolvedStep(Record, frozen=True):
     """
     disarm: tuple[str, ...] = ()
     """The safety nets that the experiment has switched off. A node consults them when it resolves its targets."""
-    stage: Stage | None = None
+    stage: StepStage | None = None
     pod_rules: tuple[PodRule, ...] = ()
     """The rules that select the step's pods. They are empty if the step targets nodes."""
-    pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.PODS)] = ()
+    pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.MAX_STEP_PODS)] = ()
     """The pods that the rules selected. The submitter of the experiment has looked them up."""
     when: Condition | None = None
     """The step's condition, or None if it always runs."""
     retarget: bool = False
     """Whether a fault moves on to the replacement when its process or pod ends."""
-    mandate: Mandate | None = None
+    mandate: Impersonation | None = None
     """The experiment's `mandate`. It is set only in `ResolvedOrchestration.steps_for_nodes`."""
 
     @property
@@ -203,13 +203,13 @@ class ResolvedStep(Record, frozen=True):
         return tuple(sorted({pod.node for pod in self.pods}))
 
     @property
-    def drawn(self) -> Faults:
+    def fault_set(self) -> FaultSet:
         """The fault set that this step of an exploration applies to all requests. Empty for any other step."""
         return self.stage.drawn if self.stage else ()
 
-    def is_elsewhere(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
+    def is_left_to_other_nodes(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
         """Return whether a node with these proxies skips a fault of a fault set, because it lacks the fault's proxy."""
-        return bool(self.drawn) and all(name not in proxies for name in fault.common.proxies)
+        return bool(self.fault_set) and all(name not in proxies for name in fault.common.proxies)
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Return the step's pods that a node can reach."""
@@ -221,7 +221,7 @@ class ResolvedStep(Record, frozen=True):
         return all(fault.one_shot for fault in self.faults)
 
     @property
-    def lasts(self) -> bool:
+    def runs_full_duration(self) -> bool:
         """Whether the step lasts for all of `duration_seconds`.
 
         A step that has only one-shot faults without repetition ends earlier, as soon as its targets are serving again.
@@ -229,7 +229,7 @@ class ResolvedStep(Record, frozen=True):
         return any(not fault.one_shot or fault.common.every is not None for fault in self.faults)
 
 
-class Phase(StrEnum):
+class ProbePhase(StrEnum):
     """A phase in which a probe must pass: before the first fault, while the steps run, or after the faults."""
 
     BEFORE = "before"
@@ -237,7 +237,7 @@ class Phase(StrEnum):
     AFTER = "after"
 
 
-class Askers(StrEnum):
+class SourcePolicy(StrEnum):
     """The nodes that run a probe or load: one active node, which is replaced if it is lost, or all targets."""
 
     ONE = "one"
@@ -255,12 +255,12 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     type: str
     parameters: Mapping[str, Any]
     expect: Mapping[str, Any]
-    during: tuple[Phase, ...] = (Phase.BEFORE, Phase.CHAOS, Phase.AFTER)
-    asked_by: Askers | TargetRule = Askers.ONE
+    during: tuple[ProbePhase, ...] = (ProbePhase.BEFORE, ProbePhase.CHAOS, ProbePhase.AFTER)
+    asked_by: SourcePolicy | TargetRule = SourcePolicy.ONE
     """The nodes that run the probe."""
     interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
     timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
-    hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = HICCUP
+    hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_HICCUP_SECONDS
     """The length of a burst of failures that is tolerated."""
     failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
     """The number of consecutive failures that may end a step early."""
@@ -268,7 +268,9 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """The number of consecutive successes after which the service is healthy. At least five are always required."""
 
     def __post_init__(self) -> None:
-        if not (is_plain(self.parameters, limits.DOCUMENT_DEPTH) and is_plain(self.expect, limits.DOCUMENT_DEPTH)):
+        if not (
+            is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH) and is_plain(self.expect, limits.MAX_DOCUMENT_DEPTH)
+        ):
             raise ValueError("parameters that are not plain data, or are nested too deeply")
 
 
@@ -293,11 +295,11 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
     name: str
     sends: LoadParameters
     """The requests and their rate, which is the total over all sending nodes."""
-    sent_by: Askers | TargetRule = Askers.ONE
+    sent_by: SourcePolicy | TargetRule = SourcePolicy.ONE
     """The nodes that send the requests."""
 
 
-class Claim(StrEnum):
+class AssertionKind(StrEnum):
     """The kind of an assertion. The values are the field names in documents."""
 
     HOLDS = "holdsForShare"
@@ -313,21 +315,21 @@ class Claim(StrEnum):
 class ResolvedAssertion(Record, frozen=True):
     """A condition on the whole task. `raftchaos.model.assertions` describes each kind."""
 
-    claim: Claim
-    bound: Annotated[float, Meta(ge=0, le=limits.DEADLINE)]
+    claim: AssertionKind
+    bound: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
     """The threshold, whose unit depends on the kind."""
-    of: Annotated[str, Meta(max_length=limits.PROXY_NAME)] = ""
+    of: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
     """The name of the probe, proxy or load that the assertion is about. Empty for anomalies."""
 
     @property
     def name(self) -> str:
         """A description of the assertion in the document's own terms."""
-        if self.claim is Claim.LEDGER:
+        if self.claim is AssertionKind.LEDGER:
             return f"{self.of}: {self.claim}"
         return f"{self.of}: {self.claim} {self.bound:g}" if self.of else f"{self.claim} {self.bound:g}"
 
 
-_Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=limits.STEPS)]
+_Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=limits.MAX_STEPS)]
 
 
 class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
@@ -342,17 +344,17 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     seed: Integer
     description: str = ""
     on_no_targets: OnNoTargets = OnNoTargets.FAIL
-    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.PROBES + 1)] = ()
+    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1)] = ()
     """The document's probes, followed by the one that `abortOnHealthBelow` implies."""
-    recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.STEP_DURATION)] = RECOVER_WITHIN
+    recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = DEFAULT_RECOVER_WITHIN_SECONDS
     """The time after the last fault within which the steady state must hold again."""
-    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.PROBES + limits.LOADS)] = ()
+    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.MAX_PROBES + limits.MAX_LOADS)] = ()
 
-    load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=limits.LOADS)] = ()
-    iterations: Annotated[int, Meta(ge=1, le=limits.ITERATIONS)] = 1
+    load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=limits.MAX_LOADS)] = ()
+    iterations: Annotated[int, Meta(ge=1, le=limits.MAX_ITERATIONS)] = 1
     """The number of times that the sequence of steps runs."""
     steps_in_parallel: bool = False
-    hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=limits.HOOKS)] = ()
+    hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=limits.MAX_HOOKS)] = ()
     reported: bool = True
     """Whether the nodes keep their observations for the task's report."""
     require_approval: bool = False
@@ -362,7 +364,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     rollout: ResolvedRollout | None = None
     variables: Mapping[str, Any] = field(default_factory=dict)
     """The variables that the conditions of the steps refer to."""
-    mandate: Mandate | None = None
+    mandate: Impersonation | None = None
     """The Kubernetes user on whose behalf the experiment was submitted, if any."""
     explore: Exploration | None = None
     """The search for weak spots, if the experiment is one.
@@ -372,26 +374,26 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """
 
     def __post_init__(self) -> None:
-        if not is_plain(self.variables, limits.DOCUMENT_DEPTH):
+        if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
             raise ValueError("variables that are not plain data, or are nested too deeply")
 
     @cached_property
-    def for_nodes(self) -> tuple[ResolvedStep, ...]:
+    def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
         """The steps with the `mandate` copied into each, because a node sees nothing of the experiment but its step."""
         return tuple(replace(step, mandate=self.mandate) for step in self.steps) if self.mandate else self.steps
 
     @property
-    def one_by_one(self) -> bool:
+    def is_sequential_exploration(self) -> bool:
         """Whether this is an exploration that applies one fault set after another to all requests."""
-        return self.explore is not None and self.explore.one_by_one
+        return self.explore is not None and self.explore.is_sequential
 
     @property
-    def in_pods(self) -> bool:
+    def targets_pods(self) -> bool:
         """Whether the experiment targets pods rather than nodes."""
         return any(step.pod_rules for step in self.steps)
 
     @property
-    def disarmed(self) -> list[str]:
+    def disarmed_safety_nets(self) -> list[str]:
         """The sorted names of the safety nets that are switched off."""
         return sorted({name for step in self.steps for name in step.disarm})
 
@@ -404,11 +406,11 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     def digest(self) -> str:
         """The hexadecimal SHA-256 of the experiment. It ignores which pods existed when it was submitted."""
         without_pods = (
-            replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.in_pods else self
+            replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.targets_pods else self
         )
         return hashlib.sha256(without_pods.packed).hexdigest()
 
 
 def seed_of_name(name: str) -> int:
     """Return the default seed of an experiment: a hash of its name that is the same on every machine."""
-    return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "big") & SEED_MAX
+    return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "big") & MAX_SEED

@@ -24,5 +24,5 @@ class Role(StrEnum):
 
 _RANKS = {role: rank for rank, role in enumerate(Role)}
 
-GIVEN = tuple(role for role in Role if role is not Role.OPEN)
+ASSIGNABLE_ROLES = tuple(role for role in Role if role is not Role.OPEN)
 """The roles that can be assigned to a caller."""

@@ -8,26 +8,26 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import Expected, Part
+from raftchaos.model.part import ErrorMessage, SpecModel
 from raftchaos.model.resolved import ResolvedRollout, TargetRule
 from raftchaos.model.values import Delay, Label, NodeCount
 from raftchaos.model.violations import InvalidValue, Violation
 
-_HOLD_DEFAULT: Final = 60.0
+_DEFAULT_HOLD_SECONDS: Final = 60.0
 
-_Size = Annotated[
+_StageSize = Annotated[
     NodeCount | Annotated[str, Meta(pattern=r"^([1-9][0-9]?|100)%$")],
-    Expected("a number of nodes, or a percentage such as 10%"),
+    ErrorMessage("a number of nodes, or a percentage such as 10%"),
     "A number of nodes, or a percentage of the targets such as 10%.",
 ]
 
 
-class Rollout(Part):
+class Rollout(SpecModel):
     """A staged rollout: the steps run on a few targets first, and then on more as long as the steady state holds."""
 
     stages: Annotated[
-        list[_Size],
-        Meta(min_length=1, max_length=limits.STAGES),
+        list[_StageSize],
+        Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES),
         "How many targets each stage has, growing: numbers, or percentages such as 10%, rounded up. The targets of "
         "a stage are among those of the next one; a stage that adds none is left out.",
     ]
@@ -35,7 +35,7 @@ class Rollout(Part):
         Delay,
         "How long the steady state must continue to hold after the last fault of a stage before the next one begins, "
         "in seconds; default 60.",
-    ] = _HOLD_DEFAULT
+    ] = _DEFAULT_HOLD_SECONDS
     group_by: Annotated[
         Label | None, "A label that all targets have, such as zone: those of one group join before those of the next."
     ] = None
@@ -48,7 +48,7 @@ class Rollout(Part):
                 return InvalidValue("stages that grow")
         return super().validate()
 
-    def resolved(self) -> ResolvedRollout:
+    def resolve(self) -> ResolvedRollout:
         """Return the rollout in the form that the replicated log stores."""
         stages = (
             TargetRule(count=size) if isinstance(size, int) else TargetRule(percent=int(size.rstrip("%")))

@@ -13,7 +13,7 @@ from raftchaos.records.record import Count, Finite, Integer, Record
 
 ANY_NODE = "*"
 """The placeholder node of a run that is offered to all targets (peerToPeer), until it is granted to one of them."""
-ON_PROXY = "proxy:"
+PROXY_TARGET_PREFIX = "proxy:"
 """The prefix of a target that is a proxy, as in `proxy:payments`."""
 
 
@@ -64,10 +64,10 @@ class Survival(StrEnum):
     """The outcome could not be determined."""
 
 
-LIVE = frozenset({RunStatus.GRANTED, RunStatus.ACTIVE, RunStatus.REVERTING})
+LIVE_RUN_STATUSES = frozenset({RunStatus.GRANTED, RunStatus.ACTIVE, RunStatus.REVERTING})
 """The statuses in which a run's faults may be active. Such runs count toward limits, and occupy their targets."""
 
-ENDED = frozenset(
+ENDED_RUN_STATUSES = frozenset(
     {
         RunStatus.SUCCEEDED,
         RunStatus.DONE,
@@ -83,14 +83,14 @@ Effect = dict[str, Integer]
 
 Each fault and plug-in chooses its own counter names. The constants below are those that other code reads.
 """
-TOUCHED: Final = "touched"
+TOUCHED_COUNTER: Final = "touched"
 """The counter that shows whether a fault had any effect."""
-AWAY: Final = "away_ms"
+AWAY_MS_COUNTER: Final = "away_ms"
 """The time for which a one-shot fault made its target unavailable. With several targets, it is the maximum."""
 
-NOT_READY: Final = "not_ready_ms"
+NOT_READY_MS_COUNTER: Final = "not_ready_ms"
 """The total time for which a run's pods were not ready. It is recorded with the run's first fault."""
-RESTARTS: Final = "restarts"
+RESTARTS_COUNTER: Final = "restarts"
 """The number of container restarts in a run's pods. It is recorded with the run's first fault."""
 
 
@@ -123,9 +123,9 @@ class Run(Record, frozen=True, array_like=True):
     @property
     def live(self) -> bool:
         """Whether the run's faults may be active, or may become active."""
-        return self.status in LIVE
+        return self.status in LIVE_RUN_STATUSES
 
     @property
     def ended(self) -> bool:
         """Whether the run is over. Only its effects can still change."""
-        return self.status in ENDED
+        return self.status in ENDED_RUN_STATUSES

@@ -7,12 +7,12 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import ONCE, Part
+from raftchaos.model.part import UNIQUE_ITEMS, SpecModel
 from raftchaos.model.probes import health
-from raftchaos.model.resolved import Askers, Phase, ResolvedProbe, SafetyLimits
-from raftchaos.model.values import NodeCount, SomePercent, WholePercent
+from raftchaos.model.resolved import ProbePhase, ResolvedProbe, SafetyLimits, SourcePolicy
+from raftchaos.model.values import NodeCount, PositivePercent, WholePercent
 
-_HEALTH_READINGS: Final = 3  # Even a very brief anomaly can affect two consecutive samples.
+_HEALTH_FAILURE_THRESHOLD: Final = 3  # Even a very brief anomaly can affect two consecutive samples.
 SELF_HARM: Final = "selfHarm"
 """The safety net that rejects faults which could harm the peer itself.
 
@@ -20,13 +20,13 @@ These are faults that would cut the peer off from its cluster or from loopback, 
 fill the disk of the machine or the peer.
 """
 
-CUSTOMERS_PERCENT: Final = 5.0
-FAILED_REQUESTS: Final = 2_000
+DEFAULT_CUSTOMERS_PERCENT: Final = 5.0
+DEFAULT_MAX_FAILED_REQUESTS: Final = 2_000
 
-DISARM: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SELF_HARM}`) if this is intended"
+DISARM_HINT: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SELF_HARM}`) if this is intended"
 
 
-class Safety(Part):
+class Safety(SpecModel):
     """Safety limits, which apply regardless of what the steps say."""
 
     max_nodes: Annotated[NodeCount | None, "How many nodes may have faults at the same time."] = None
@@ -36,7 +36,7 @@ class Safety(Part):
         "one node.",
     ] = None
     max_pods: Annotated[
-        Annotated[int, Meta(ge=1, le=limits.PODS)] | None,
+        Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None,
         "How many pods of Kubernetes may have faults at the same time.",
     ] = None
     abort_on_health_below: Annotated[
@@ -46,7 +46,7 @@ class Safety(Part):
         "lower or unknown are a breach.",
     ] = None
     customers_percent: Annotated[
-        SomePercent | None,
+        PositivePercent | None,
         "For a search (`explore`): the percentage of the requests at its entry that may take part, above 0, at "
         "most 100; if omitted, 5, with a `load` 100.",
     ] = None
@@ -56,10 +56,10 @@ class Safety(Part):
     ] = None
     deadline_seconds: Annotated[
         float,
-        Meta(gt=0, le=limits.DEADLINE),
+        Meta(gt=0, le=limits.MAX_DEADLINE),
         "A task that takes longer is ended and its faults are reverted; in seconds, at most a week, default 3600. "
         "For a search that is a normal end, after a day at most.",
-    ] = limits.DEADLINE_DEFAULT
+    ] = limits.DEFAULT_DEADLINE
     require_approval: Annotated[
         bool,
         "Whether it waits until someone other than its submitter has approved it (`raftchaos task approve`); "
@@ -67,18 +67,18 @@ class Safety(Part):
     ] = False
     disarm: Annotated[
         list[Literal["selfHarm", "kubeletProbes"]],
-        ONCE,
+        UNIQUE_ITEMS,
         "Safety nets to switch off: selfHarm (refuses faults that would cut a peer off from its own cluster or "
         "from loopback, those that name neither a host nor a port, and those that fill the file system of /, of "
         "the peer's data or of its logs); kubeletProbes (keeps the faults of proxies off the kubelet's probes, so "
         "that pods stay in their service).",
     ] = []
 
-    def bounds(self) -> SafetyLimits:
+    def to_limits(self) -> SafetyLimits:
         """Return the limits on the blast radius in their resolved form."""
         return SafetyLimits(self.max_nodes, self.max_percent, self.max_pods)
 
-    def probes(self) -> tuple[ResolvedProbe, ...]:
+    def implied_probes(self) -> tuple[ResolvedProbe, ...]:
         """Return the health probe for which `abortOnHealthBelow` is a shorthand, if that field is set."""
         if self.abort_on_health_below is None:
             return ()
@@ -87,9 +87,9 @@ class Safety(Part):
             type=health.PROBE.type,
             parameters={},
             expect={"above": self.abort_on_health_below},
-            during=(Phase.BEFORE, Phase.CHAOS),
-            asked_by=Askers.TARGETS,
-            interval_seconds=limits.HEALTH_SPAN,
-            failure_threshold=_HEALTH_READINGS,
+            during=(ProbePhase.BEFORE, ProbePhase.CHAOS),
+            asked_by=SourcePolicy.TARGETS,
+            interval_seconds=limits.HEALTH_SAMPLE_SECONDS,
+            failure_threshold=_HEALTH_FAILURE_THRESHOLD,
         )
         return (probe,)

@@ -11,7 +11,7 @@ def _scenario(*faults: tuple[str, dict[str, Any]]) -> tuple[ResolvedFault, ...]:
     return tuple(ResolvedFault(type_, parameters) for type_, parameters in faults)
 
 
-def _network(
+def _slow_network(
     downstream_rate: float, upstream_rate: float, *other_faults: tuple[str, dict[str, Any]]
 ) -> tuple[ResolvedFault, ...]:
     """Return bandwidth limits in kB/s (1000 bytes), followed by other faults. All connections share the limits."""
@@ -23,26 +23,28 @@ def _network(
     return _scenario(*bandwidth_faults, *other_faults)
 
 
-BUILT_IN: Final[dict[str, tuple[ResolvedFault, ...]]] = {
+BUILT_IN_SCENARIOS: Final[dict[str, tuple[ResolvedFault, ...]]] = {
     "slow-network": _scenario(("latency", {"latencyMs": 300.0, "jitterMs": 100.0, "direction": "both"})),
     "flaky-service": _scenario(
         ("http_error", {"statusCode": 503, "probability": 0.2}), ("latency", {"latencyMs": 200.0, "jitterMs": 100.0})
     ),
     "unreliable-connections": _scenario(("reset_peer", {"probability": 0.2, "afterMs": 50.0})),
-    "slow_3g": _network(50.0, 50.0, ("latency", {"latencyMs": 200.0, "jitterMs": 40.0, "direction": "both"})),
-    "fast_3g": _network(200.0, 94.0, ("latency", {"latencyMs": 75.0, "jitterMs": 15.0, "direction": "both"})),
-    "flaky_wifi": _network(
+    "slow_3g": _slow_network(50.0, 50.0, ("latency", {"latencyMs": 200.0, "jitterMs": 40.0, "direction": "both"})),
+    "fast_3g": _slow_network(200.0, 94.0, ("latency", {"latencyMs": 75.0, "jitterMs": 15.0, "direction": "both"})),
+    "flaky_wifi": _slow_network(
         1_000.0,
         500.0,
         ("latency", {"latencyMs": 20.0, "jitterMs": 30.0, "distribution": "pareto", "direction": "both"}),
         ("reset_peer", {"probability": 0.05, "afterMs": 2_000.0}),
     ),
-    "dialup": _network(6.0, 4.0, ("latency", {"latencyMs": 60.0, "jitterMs": 10.0, "direction": "both"})),
-    "satellite": _network(1_875.0, 375.0, ("latency", {"latencyMs": 300.0, "jitterMs": 20.0, "direction": "both"})),
+    "dialup": _slow_network(6.0, 4.0, ("latency", {"latencyMs": 60.0, "jitterMs": 10.0, "direction": "both"})),
+    "satellite": _slow_network(
+        1_875.0, 375.0, ("latency", {"latencyMs": 300.0, "jitterMs": 20.0, "direction": "both"})
+    ),
 }
 """The faults of each built-in scenario, with only those parameters that differ from the defaults."""
 
-SUMMARIES: Final[dict[str, str]] = {
+SCENARIO_SUMMARIES: Final[dict[str, str]] = {
     "slow-network": "300 ms more in both directions, give or take 100 ms",
     "flaky-service": "every fifth HTTP request fails with 503, the others take 200 ms longer",
     "unreliable-connections": "every fifth connection is reset after 50 ms",

@@ -8,30 +8,30 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import Part, Rule, Schema, Written
-from raftchaos.model.schedules import When
+from raftchaos.model.part import Constraint, SchemaOverride, Shorthand, SpecModel
+from raftchaos.model.schedules import ScheduleTiming
 from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 
-_NOW: Final = 1_800_000_000_000
+_ARBITRARY_TIME_MS: Final = 1_800_000_000_000
 """The time from which a schedule is evaluated during validation. Its validity does not depend on this value."""
-_LONGEST: Final = 366 * 86_400.0
+_MAX_MEAN_INTERVAL_SECONDS: Final = 366 * 86_400.0
 
 
-def _zone(name: str) -> tzinfo:
+def _load_time_zone(name: str) -> tzinfo:
     from zoneinfo import ZoneInfo  # Imported lazily, because most documents have no schedule.
 
     return ZoneInfo(name)
 
 
-def _is_zone(name: str) -> bool:
+def _is_time_zone(name: str) -> bool:
     try:
-        _zone(name)
+        _load_time_zone(name)
     except (KeyError, OSError, ValueError):
         return False
     return True
 
 
-def _is_moment(text: str) -> bool:
+def _is_iso_datetime(text: str) -> bool:
     try:
         datetime.fromisoformat(text)
     except ValueError:
@@ -39,7 +39,7 @@ def _is_moment(text: str) -> bool:
     return True
 
 
-class Schedule(Part):
+class ScheduleSpec(SpecModel):
     """The times at which the experiment runs. Exactly one of `cron`, `at` and `meanSecondsBetween` is required."""
 
     cron: Annotated[
@@ -47,11 +47,12 @@ class Schedule(Part):
         "A cron line: minute, hour, day of the month, month, day of the week; or a word such as @daily.",
     ] = None
     at: Annotated[
-        Annotated[str, Meta(max_length=40), Rule(_is_moment, "a date and a time, such as 2027-01-31T14:30")] | None,
+        Annotated[str, Meta(max_length=40), Constraint(_is_iso_datetime, "a date and a time, such as 2027-01-31T14:30")]
+        | None,
         "Once, at this date and time, such as 2027-01-31T14:30.",
     ] = None
     mean_seconds_between: Annotated[
-        Annotated[float, Meta(ge=60, le=_LONGEST)] | None,
+        Annotated[float, Meta(ge=60, le=_MAX_MEAN_INTERVAL_SECONDS)] | None,
         "At random moments with this mean time between them, in seconds, from a minute to a year.",
     ] = None
     window: Annotated[
@@ -61,24 +62,24 @@ class Schedule(Part):
     time_zone: Annotated[
         str,
         Meta(max_length=60),
-        Rule(_is_zone, "a time zone such as Europe/Berlin"),
+        Constraint(_is_time_zone, "a time zone such as Europe/Berlin"),
         "Time zone of all this, such as Europe/Berlin; default UTC.",
     ] = "UTC"
     starting_deadline_seconds: Annotated[
         float,
-        Meta(gt=0, le=limits.STEP_DURATION),
+        Meta(gt=0, le=limits.MAX_STEP_DURATION),
         "If it could not start in time, because the cluster had no majority, it starts at most this much later, in "
         "seconds, above 0, at most a day; default 300. Of several missed times only the last one counts.",
     ] = limits.STARTING_DEADLINE
     suspend: Annotated[bool, "Whether it is suspended; default false."] = False
     history_limit: Annotated[
         int,
-        Meta(ge=1, le=limits.FIRINGS),
+        Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS),
         "How many of the last times `raftchaos schedule show` lists, 1 to 50; default 10.",
     ] = 10
 
     def validate(self) -> Violation | None:
-        from raftchaos.model.timetable import following
+        from raftchaos.model.timetable import next_due_ms
 
         triggers = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
         if len(triggers) != 1:
@@ -88,29 +89,29 @@ class Schedule(Part):
         if self.window is not None and not self.window.strip():
             return InvalidValue("a window such as Mon-Fri 10:00-16:00, or none")
         try:
-            following(self.when(), _NOW, "")
+            next_due_ms(self.to_timing(), _ARBITRARY_TIME_MS, "")
         except ValueError as error:
             return InvalidValue(f"a schedule that can be read ({error})")
         return super().validate()
 
-    def when(self) -> When:
+    def to_timing(self) -> ScheduleTiming:
         """Return the timing in the form that the cluster stores."""
         at_ms = 0  # Zero means that `at` is not set.
         if self.at is not None:
             moment = datetime.fromisoformat(self.at)
-            moment = moment if moment.tzinfo else moment.replace(tzinfo=_zone(self.time_zone))
+            moment = moment if moment.tzinfo else moment.replace(tzinfo=_load_time_zone(self.time_zone))
             at_ms = max(1, int(moment.timestamp() * 1000))
         mean_seconds = self.mean_seconds_between or 0.0
-        return When(self.cron or "", at_ms, mean_seconds, self.window or "", self.time_zone)
+        return ScheduleTiming(self.cron or "", at_ms, mean_seconds, self.window or "", self.time_zone)
 
 
-def _cron_alone(value: Any) -> Any:
+def _expand_cron_shorthand(value: Any) -> Any:
     return {"cron": value} if isinstance(value, str) else value
 
 
 ScheduleField = Annotated[
-    Schedule | None,
-    Written(_cron_alone),
-    Schema({"anyOf": [{"type": "string"}, {"type": "object"}]}),
+    ScheduleSpec | None,
+    Shorthand(_expand_cron_shorthand),
+    SchemaOverride({"anyOf": [{"type": "string"}, {"type": "object"}]}),
 ]
 """The type of `spec.schedule`, in which a plain string is short for `{cron: LINE}`."""

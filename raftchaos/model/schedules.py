@@ -13,15 +13,15 @@ from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.statuses import ConcurrencyPolicy
 from raftchaos.records.record import Count, Finite, Record, pack
 
-Moment = Annotated[int, Meta(ge=0, le=253_402_300_799_000)]
+EpochMs = Annotated[int, Meta(ge=0, le=253_402_300_799_000)]
 """Milliseconds since 1970-01-01 UTC, up to the year 9999."""
 
 
-class When(Record, frozen=True, omit_defaults=True):
+class ScheduleTiming(Record, frozen=True, omit_defaults=True):
     """The times at which a schedule is due: by a cron line, once, or at random with a given mean interval."""
 
     cron: str = ""
-    at_ms: Moment = 0
+    at_ms: EpochMs = 0
     mean_seconds: Finite = 0.0
     window: str = ""
     """The hours to which random times are confined, such as `Mon-Fri 10:00-16:00`, or "" for no restriction."""
@@ -31,7 +31,7 @@ class When(Record, frozen=True, omit_defaults=True):
 class Firing(Record, frozen=True, omit_defaults=True):
     """The record of one time at which a schedule was due."""
 
-    at_ms: Moment
+    at_ms: EpochMs
     task: str = ""
     """The ID of the task that was started, or "" if none was."""
     reason: str = ""
@@ -44,17 +44,17 @@ class Schedule(Record, frozen=True):
     name: str
     """The name of the experiment."""
     orchestration: ResolvedOrchestration
-    when: When
+    when: ScheduleTiming
     policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
     starting_deadline_seconds: Finite = limits.STARTING_DEADLINE
     """The maximum delay of a task that could not start on time because the cluster had no quorum or leader."""
-    history_limit: Annotated[int, Meta(ge=1, le=limits.FIRINGS)] = 10
+    history_limit: Annotated[int, Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS)] = 10
     suspended: bool = False
-    next_ms: Moment = 0
+    next_ms: EpochMs = 0
     """The next due time, or 0 if there is none."""
-    planned_ms: Moment = 0
+    planned_ms: EpochMs = 0
     """The time at which `next_ms` was computed, by the clock of the replicated log."""
-    firings: Annotated[tuple[Firing, ...], Meta(max_length=limits.FIRINGS)] = ()
+    firings: Annotated[tuple[Firing, ...], Meta(max_length=limits.MAX_SCHEDULE_FIRINGS)] = ()
     """The most recent firings, oldest first."""
     saved_by: str = ""
     """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""

@@ -13,13 +13,13 @@ from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
 from msgspec import Meta
 
-from raftchaos.model.part import ONCE, ONE_OR_MORE, Part, Schema, fields_of
+from raftchaos.model.part import ONE_OR_MORE, UNIQUE_ITEMS, SchemaOverride, SpecModel, document_fields
 
 Json = dict[str, Any]
 
-_SIMPLE: Final = {str: "string", bool: "boolean", int: "integer", float: "number"}
-_BOUNDS: Final = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
-_SIZES: Final = {"string": "Length", "array": "Items", "object": "Properties"}
+_SCALAR_TYPES: Final = {str: "string", bool: "boolean", int: "integer", float: "number"}
+_BOUND_KEYWORDS: Final = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
+_SIZE_KEYWORD_SUFFIXES: Final = {"string": "Length", "array": "Items", "object": "Properties"}
 
 
 def schema_of(hint: Any) -> Json:
@@ -27,7 +27,7 @@ def schema_of(hint: Any) -> Json:
     origin = get_origin(hint)
     arguments = get_args(hint)
     if origin is Annotated:
-        return _marked(arguments[0], arguments[1:])
+        return _annotated_schema(arguments[0], arguments[1:])
     if origin in (Union, UnionType):
         alternatives = [schema_of(member) for member in arguments if member is not type(None)]
         return alternatives[0] if len(alternatives) == 1 else {"anyOf": alternatives}
@@ -39,18 +39,18 @@ def schema_of(hint: Any) -> Json:
         return {"type": "object", "additionalProperties": schema_of(arguments[1]) or True}
     if isinstance(hint, type) and issubclass(hint, Enum):
         return {"type": "string", "enum": [str(member) for member in hint]}
-    if isinstance(hint, type) and issubclass(hint, Part):
-        return _part(hint)
-    return {"type": _SIMPLE[hint]} if hint in _SIMPLE else {}
+    if isinstance(hint, type) and issubclass(hint, SpecModel):
+        return _model_schema(hint)
+    return {"type": _SCALAR_TYPES[hint]} if hint in _SCALAR_TYPES else {}
 
 
-def _part(model: type[Part]) -> Json:
+def _model_schema(model: type[SpecModel]) -> Json:
     properties = {}
-    for field in fields_of(model):
-        properties[field.word] = schema_of(field.type)
-        if field.default not in (None, [], {}) and not isinstance(field.default, Part):
-            properties[field.word]["default"] = field.default
-    required = [field.word for field in fields_of(model) if field.required]
+    for field in document_fields(model):
+        properties[field.key] = schema_of(field.type)
+        if field.default not in (None, [], {}) and not isinstance(field.default, SpecModel):
+            properties[field.key]["default"] = field.default
+    required = [field.key for field in document_fields(model) if field.required]
     return {
         "title": model.__name__,
         "description": cleandoc(model.__doc__ or ""),
@@ -61,23 +61,27 @@ def _part(model: type[Part]) -> Json:
     }
 
 
-def _marked(hint: Any, markers: Iterable[Any]) -> Json:
-    schema = next((dict(marker.said) for marker in markers if isinstance(marker, Schema)), None) or schema_of(hint)
+def _annotated_schema(hint: Any, markers: Iterable[Any]) -> Json:
+    schema = next((dict(marker.schema) for marker in markers if isinstance(marker, SchemaOverride)), None) or schema_of(
+        hint
+    )
     for marker in markers:
         if isinstance(marker, str):
             schema["description"] = marker
         elif isinstance(marker, Meta):
-            schema |= _range(marker, schema.get("type", ""))
-        elif marker is ONCE:
+            schema |= _constraint_keywords(marker, schema.get("type", ""))
+        elif marker is UNIQUE_ITEMS:
             schema["uniqueItems"] = True
         elif marker is ONE_OR_MORE:
             schema = {"anyOf": [schema["items"], schema]}
     return schema
 
 
-def _range(meta: Meta, json_type: str) -> Json:
-    keywords = {keyword: bound for name, keyword in _BOUNDS.items() if (bound := getattr(meta, name)) is not None}
+def _constraint_keywords(meta: Meta, json_type: str) -> Json:
+    keywords = {
+        keyword: bound for name, keyword in _BOUND_KEYWORDS.items() if (bound := getattr(meta, name)) is not None
+    }
     for name in ("min", "max"):
         if (size := getattr(meta, f"{name}_length")) is not None:
-            keywords[name + _SIZES[json_type]] = size
+            keywords[name + _SIZE_KEYWORD_SUFFIXES[json_type]] = size
     return keywords if meta.pattern is None else {**keywords, "pattern": meta.pattern}

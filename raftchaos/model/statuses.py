@@ -46,7 +46,7 @@ class TaskStatus(StrEnum):
     REVERT_FAILED = "revertFailed"
 
 
-FINAL = frozenset(
+FINAL_TASK_STATUSES = frozenset(
     {
         TaskStatus.COMPLETED,
         TaskStatus.FAILED,
@@ -110,7 +110,7 @@ NODE_REMOVED = "nodeRemoved"
 """The reason of a run that did not take place because its node was removed."""
 NOT_REQUESTED = "no peer requested it in time"
 """The reason of a run that was skipped because its node never asked to start it."""
-SEARCHED = "the search has ended"
+SEARCH_ENDED = "the search has ended"
 """The reason of a run whose exploration has finished or reached its deadline."""
 
 

@@ -8,24 +8,24 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.part import ONCE, Expected, Part
+from raftchaos.model.part import UNIQUE_ITEMS, ErrorMessage, SpecModel
 from raftchaos.model.probes import ProbeName
-from raftchaos.model.resolved import HICCUP, Askers, TargetRule
+from raftchaos.model.resolved import DEFAULT_HICCUP_SECONDS, SourcePolicy, TargetRule
 from raftchaos.model.values import Label, Name, StepName
 from raftchaos.model.violations import FieldConflict, Violation
 
-_HICCUP: Final = "hiccupSeconds"
+_HICCUP_KEY: Final = "hiccupSeconds"
 _Threshold = Annotated[int, Meta(ge=1, le=100)]
 
 
-class AskingNodes(Part):
+class SourceNodeSelection(SpecModel):
     """The nodes that run a probe or send a load, selected by names or by labels."""
 
     names: Annotated[
-        Annotated[list[Name], ONCE, Meta(min_length=1, max_length=limits.NODES)] | None, "Names of nodes."
+        Annotated[list[Name], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_NODES)] | None, "Names of nodes."
     ] = None
     selector: Annotated[
-        Annotated[dict[Label, Label], Meta(min_length=1, max_length=limits.LABELS)] | None,
+        Annotated[dict[Label, Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
         "Labels that a node must have, all of them.",
     ] = None
 
@@ -35,30 +35,30 @@ class AskingNodes(Part):
         return super().validate()
 
 
-From = Annotated[
-    Literal["one", "targets"] | AskingNodes,
-    Expected("one, targets, {names: [...]} or {selector: {...}}"),
+SourceNodes = Annotated[
+    Literal["one", "targets"] | SourceNodeSelection,
+    ErrorMessage("one, targets, {names: [...]} or {selector: {...}}"),
 ]
 """The type of the field `from`, which says where a probe or load runs."""
 
 
-def rule_of(nodes: Literal["one", "targets"] | AskingNodes) -> Askers | TargetRule:
+def resolve_source_nodes(nodes: Literal["one", "targets"] | SourceNodeSelection) -> SourcePolicy | TargetRule:
     """Return the value of a `from` field in its resolved form."""
-    if isinstance(nodes, AskingNodes):
+    if isinstance(nodes, SourceNodeSelection):
         return TargetRule(tuple(nodes.names or ()), dict(nodes.selector or {}))
-    return Askers(nodes)
+    return SourcePolicy(nodes)
 
 
-def in_one_place(probe: Mapping[str, Any]) -> Mapping[str, Any]:
+def hoist_hiccup_seconds(probe: Mapping[str, Any]) -> Mapping[str, Any]:
     """Move `hiccupSeconds` from the `parameters` of a raw probe to its top level. Documents may use either place."""
     parameters = probe.get("parameters")
-    if not isinstance(parameters, Mapping) or _HICCUP not in parameters or _HICCUP in probe:
+    if not isinstance(parameters, Mapping) or _HICCUP_KEY not in parameters or _HICCUP_KEY in probe:
         return probe
-    remaining = {name: value for name, value in parameters.items() if name != _HICCUP}
-    return {**probe, "parameters": remaining, _HICCUP: parameters[_HICCUP]}
+    remaining = {name: value for name, value in parameters.items() if name != _HICCUP_KEY}
+    return {**probe, "parameters": remaining, _HICCUP_KEY: parameters[_HICCUP_KEY]}
 
 
-class Probe(Part):
+class Probe(SpecModel):
     """A repeated check of the service. The probe's type determines the fields of `parameters` and `expect`."""
 
     name: Annotated[StepName, "Name of the probe, unique in the orchestration."]
@@ -68,11 +68,11 @@ class Probe(Part):
     during: Annotated[
         list[Literal["before", "chaos", "after"]],
         Meta(min_length=1),
-        ONCE,
+        UNIQUE_ITEMS,
         "When it must hold: before the first fault, while the steps run (chaos), after them; default all three.",
     ] = field(default_factory=lambda: ["before", "chaos", "after"])
     from_: Annotated[
-        From,
+        SourceNodes,
         "Which nodes run the probe: one (the default; another takes over if it is lost), targets, {names} or "
         "{selector}.",
     ] = field(default="one", name="from")
@@ -87,7 +87,7 @@ class Probe(Part):
         Meta(ge=0, le=600),
         "How long a burst of failures is tolerated, in seconds, 0 to 600; default 5. With less, a breach is found "
         "sooner, and more tasks are aborted although their service is healthy.",
-    ] = HICCUP
+    ] = DEFAULT_HICCUP_SECONDS
     failure_threshold: Annotated[
         _Threshold,
         "How many bad or missing results in a row end a step early because the service is broken, 1 to 100; default 3.",
@@ -97,6 +97,6 @@ class Probe(Part):
     ] = 1
 
     @classmethod
-    def written(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+    def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
         """Accept `hiccupSeconds` among the `parameters`, too."""
-        return in_one_place(data)
+        return hoist_hiccup_seconds(data)

@@ -8,26 +8,26 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.part import Part, Schema, Written
+from raftchaos.model.part import SchemaOverride, Shorthand, SpecModel
 from raftchaos.model.problems import Path
-from raftchaos.model.strengths import Ramp, Search
-from raftchaos.model.targets import TargetPods, TargetService, one_way
+from raftchaos.model.strengths import Ramp, StrengthSearch
+from raftchaos.model.targets import TargetPods, TargetService, validate_pod_targets
 from raftchaos.model.values import Delay, Duration, Name, StepName
 from raftchaos.model.violations import ExclusiveFields, FieldConflict, Violation
 
-_STEP_PARAMETERS: Final = 64
-_STEP_DURATION_DEFAULT: Final = 60.0
-_BACKOFF_DEFAULT: Final = 1.0
+_MAX_PARAMETERS: Final = 64
+_DEFAULT_DURATION_SECONDS: Final = 60.0
+_DEFAULT_BACKOFF_SECONDS: Final = 1.0
 
 
-class ScenarioFault(Part):
+class ScenarioFault(SpecModel):
     """A fault and its parameters. The fault's type determines which parameters are valid."""
 
     type: Annotated[str, Meta(min_length=1), "A fault type, see `raftchaos fault types`."]
-    parameters: Annotated[dict[str, Any], Meta(max_length=_STEP_PARAMETERS), "Parameters of the fault."] = {}
+    parameters: Annotated[dict[str, Any], Meta(max_length=_MAX_PARAMETERS), "Parameters of the fault."] = {}
 
 
-class Alternative(Part):
+class UnconditionalStep(SpecModel):
     """A step without a condition, as it appears under `else`."""
 
     name: Annotated[StepName, "Name of the step, unique in the orchestration."]
@@ -35,7 +35,7 @@ class Alternative(Part):
         Annotated[str, Meta(min_length=1)] | None, "A fault type, a built-in scenario, or the name of a ChaosScenario."
     ] = None
     faults: Annotated[
-        Annotated[list[ScenarioFault], Meta(min_length=1, max_length=limits.SCENARIO_FAULTS)] | None,
+        Annotated[list[ScenarioFault], Meta(min_length=1, max_length=limits.MAX_SCENARIO_FAULTS)] | None,
         "Instead of scenario: several faults, active together, each {type, parameters}.",
     ] = None
     orchestration: Annotated[
@@ -47,7 +47,7 @@ class Alternative(Part):
         Duration,
         "How long the faults last, in seconds, above 0, at most a day; default 60. What is done once, such as a "
         "kill, is over earlier if its target serves again.",
-    ] = _STEP_DURATION_DEFAULT
+    ] = _DEFAULT_DURATION_SECONDS
     delay_before_seconds: Annotated[
         Delay, "How long the step waits before its faults start, in seconds; default 0."
     ] = 0.0
@@ -58,11 +58,11 @@ class Alternative(Part):
     ] = False
     parameters: Annotated[
         dict[str, Any],
-        Meta(max_length=_STEP_PARAMETERS),
+        Meta(max_length=_MAX_PARAMETERS),
         "Parameters of the faults; they replace those of the scenario.",
     ] = {}
     retries: Annotated[
-        Annotated[int, Meta(ge=0, le=limits.STEP_RETRIES)] | None,
+        Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)] | None,
         "How many new attempts follow if a fault fails, or if its node is lost and another one can take over "
         "(leaderAssigned, peerToPeer), 0 to 10; if omitted, one after a loss, none after a failure. What cannot "
         "be reverted is never repeated once it may have happened.",
@@ -75,11 +75,11 @@ class Alternative(Part):
     target_pods: Annotated[TargetPods | None, "Which Kubernetes pods; if omitted, those of the document."] = None
     target_services: Annotated[
         list[TargetService],
-        Meta(max_length=limits.TARGET_SERVICES),
+        Meta(max_length=limits.MAX_STEP_SERVICES),
         "Kubernetes services whose pods are the targets; if omitted, those of the document.",
     ] = []
     search: Annotated[
-        Search | None,
+        StrengthSearch | None,
         "Finds the strongest fault that the service survives: {parameter, from, to}. Needs steadyState and the "
         "mode parallel.",
     ] = None
@@ -92,27 +92,27 @@ class Alternative(Part):
             return ExclusiveFields(("search", "ramp"))
         if self.backoff_seconds is not None and not self.retries:
             return FieldConflict("retries with backoffSeconds")
-        return one_way(self.target_pods, self.target_services)
+        return validate_pod_targets(self.target_pods, self.target_services)
 
     @property
-    def backoff(self) -> float | None:
+    def effective_backoff_seconds(self) -> float | None:
         """The delay before the first retry after a failure, or None if failures are not retried."""
         if not self.retries:
             return None
-        return _BACKOFF_DEFAULT if self.backoff_seconds is None else self.backoff_seconds
+        return _DEFAULT_BACKOFF_SECONDS if self.backoff_seconds is None else self.backoff_seconds
 
 
-def _as_text(value: Any) -> Any:
+def _bool_to_expression(value: Any) -> Any:
     """Turn a boolean back into an expression: substitution has already evaluated `when: "{{ zone == 'eu' }}"`."""
     return str(value).lower() if isinstance(value, bool) else value
 
 
-class Step(Alternative):
+class Step(UnconditionalStep):
     """A step: faults that are active together for a duration. Its faults determine which parameters are valid."""
 
     when: Annotated[
-        Annotated[str, Meta(max_length=limits.EXPRESSION)] | None,
-        Written(_as_text),
+        Annotated[str, Meta(max_length=limits.MAX_EXPRESSION_LENGTH)] | None,
+        Shorthand(_bool_to_expression),
         "An expression that is true or false; the step takes place only if it is true.",
     ] = None
     wait_seconds: Annotated[
@@ -121,7 +121,9 @@ class Step(Alternative):
         "has begun; default 0.",
     ] = 0.0
     else_: Annotated[
-        Alternative | None, Schema({"type": "object"}), "The step that takes place instead if `when` is false."
+        UnconditionalStep | None,
+        SchemaOverride({"type": "object"}),
+        "The step that takes place instead if `when` is false.",
     ] = field(default=None, name="else")
 
     def validate(self) -> Violation | None:
@@ -130,7 +132,7 @@ class Step(Alternative):
         return super().validate()
 
 
-def entries(spec: Mapping[str, Any], field: str) -> Iterator[tuple[Path, Mapping[str, Any]]]:
+def iter_spec_entries(spec: Mapping[str, Any], field: str) -> Iterator[tuple[Path, Mapping[str, Any]]]:
     """Yield the path and content of each mapping in a list field of a raw spec. An `else` follows its step."""
     elements = spec.get(field)
     for index, entry in enumerate(elements if isinstance(elements, list) else []):

@@ -12,19 +12,19 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, field
 
-from raftchaos.model.checking_faults import Scenarios, Use, step_faults
-from raftchaos.model.fitting import fitted, silent
-from raftchaos.model.part import Part
+from raftchaos.model.checking_faults import ScenarioTable, ValidationContext, resolve_step_faults
+from raftchaos.model.fitting import ignore_problem, parse_model
+from raftchaos.model.part import SpecModel
 from raftchaos.model.resolved import ResolvedFault
 from raftchaos.model.violations import FieldConflict, Violation
 
-_FINEST: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
-_STAGES: Final = 24  # A search runs at most ten of them.
+_STAGE_RATIO: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
+_MAX_STAGES: Final = 24  # A search runs at most ten of them.
 
 _Strength = Annotated[float, Meta(gt=0)]
 
 
-class Search(Part):
+class StrengthSearch(SpecModel):
     """A search for the breaking point, which raises the strength in stages and then bisects the remaining range. A
     stage ends when the steady state is breached, or after `durationSeconds`. The next one begins once the service has
     recovered.
@@ -40,13 +40,13 @@ class Search(Part):
         return super().validate()
 
     @property
-    def stages(self) -> int:
+    def stage_count(self) -> int:
         """The number of strengths that is needed for a factor of about `_STAGE_RATIO` between neighbors."""
-        return min(_STAGES, 1 + math.ceil(abs(math.log(self.to / self.from_)) / math.log(_FINEST)))
+        return min(_MAX_STAGES, 1 + math.ceil(abs(math.log(self.to / self.from_)) / math.log(_STAGE_RATIO)))
 
     def values(self) -> list[float]:
         """Return the strengths as a geometric sequence, weakest first, rounded to three significant digits."""
-        last_index = self.stages - 1
+        last_index = self.stage_count - 1
         exact = [self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)]
         use_integers = (
             self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last_index
@@ -57,36 +57,38 @@ class Search(Part):
         )
 
 
-class Ramp(Search):
+class Ramp(StrengthSearch):
     """A step that is repeated with increasing strength. A breach of the steady state ends the task as usual."""
 
     steps: Annotated[
         int,
-        Meta(ge=2, le=_STAGES),
+        Meta(ge=2, le=_MAX_STAGES),
         "How many values, each stronger than the last by the same factor, 2 to 24; default 5.",
     ] = 5
 
     @property
-    def stages(self) -> int:
+    def stage_count(self) -> int:
         """The number of strengths."""
         return self.steps
 
 
-class Strength(NamedTuple):
+class StepVariant(NamedTuple):
     """The faults of a step at one strength. `value` is None if the step has neither a ramp nor a search."""
 
     faults: tuple[ResolvedFault, ...]
     value: float | None
 
 
-def strengths(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> list[Strength] | None:
+def expand_step(
+    context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
+) -> list[StepVariant] | None:
     """Return a variant of a raw step for each of its strengths, or report the first problem and return None."""
-    series = _growth(step)
+    series = _parse_search_or_ramp(step)
     parameters = step.get("parameters", {})
     # `resolve_step_faults` rejects parameters that are no mapping.
     if series is None or not isinstance(parameters, Mapping):
-        faults = step_faults(context, step, scenarios)
-        return None if faults is None else [Strength(faults, None)]
+        faults = resolve_step_faults(context, step, scenarios)
+        return None if faults is None else [StepVariant(faults, None)]
     if series.parameter in parameters:
         actual = f"{series.parameter}, which grows from {series.from_:g} to {series.to:g}"
         context.problems.add(
@@ -96,20 +98,22 @@ def strengths(context: Use, step: Mapping[str, Any], scenarios: Scenarios) -> li
             FieldConflict("no value of its own"),
         )
         return None
-    variants: list[Strength] = []
+    variants: list[StepVariant] = []
     for value in series.values():
-        faults = step_faults(context, {**step, "parameters": {**parameters, series.parameter: value}}, scenarios)
+        faults = resolve_step_faults(
+            context, {**step, "parameters": {**parameters, series.parameter: value}}, scenarios
+        )
         if faults is None:
             return None
-        variants.append(Strength(faults, value))
+        variants.append(StepVariant(faults, value))
     return variants
 
 
-def _growth(step: Mapping[str, Any]) -> Search | None:
+def _parse_search_or_ramp(step: Mapping[str, Any]) -> StrengthSearch | None:
     """Return the `search` or `ramp` of a raw step. Return None if it has none, or one that structural validation
     rejects.
     """
-    for name, model_class in (("search", Search), ("ramp", Ramp)):
+    for name, model_class in (("search", StrengthSearch), ("ramp", Ramp)):
         if step.get(name) is not None:
-            return fitted(model_class, step[name], silent)
+            return parse_model(model_class, step[name], ignore_problem)
     return None

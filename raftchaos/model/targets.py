@@ -9,21 +9,21 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.names import NEVER
-from raftchaos.model.part import ONCE, Part, Rule, Written
+from raftchaos.model.names import FORBIDDEN_NAMESPACE
+from raftchaos.model.part import UNIQUE_ITEMS, Constraint, Shorthand, SpecModel
 from raftchaos.model.resolved import PodRule, TargetRule
 from raftchaos.model.values import Label, Name, NodeCount, PodName, WholePercent
 from raftchaos.model.violations import ExclusiveFields, MissingField, Violation
 
 
-class TargetNodes(Part):
+class TargetNodes(SpecModel):
     """The nodes to target: by `names`, by `selector`, or all active ones. `count` or `percent` picks a subset."""
 
     names: Annotated[
-        Annotated[list[Name], ONCE, Meta(min_length=1, max_length=limits.NODES)] | None, "Names of nodes."
+        Annotated[list[Name], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_NODES)] | None, "Names of nodes."
     ] = None
     selector: Annotated[
-        Annotated[dict[Label, Label], Meta(max_length=limits.LABELS)] | None,
+        Annotated[dict[Label, Label], Meta(max_length=limits.MAX_LABELS)] | None,
         "Labels that a node must have, all of them.",
     ] = None
     count: Annotated[NodeCount | None, "This many of these nodes; in the mode peerToPeer, how many take each step."] = (
@@ -43,28 +43,31 @@ class TargetNodes(Part):
             return ExclusiveFields(("count", "percent"))
         return super().validate()
 
-    def rule(self) -> TargetRule:
+    def to_rule(self) -> TargetRule:
         """Return the selection in its resolved form."""
         return TargetRule(tuple(self.names or ()), dict(self.selector or {}), self.count, self.percent)
 
 
-PODS: Final = ("targetPods", "targetServices")
+POD_TARGET_FIELDS: Final = ("targetPods", "targetServices")
 """The fields that select pods, both in a spec and in a step."""
 
-_Namespace = Annotated[Name, Rule(lambda name: name != NEVER, f"another namespace: {NEVER} is never touched")]
+_Namespace = Annotated[
+    Name,
+    Constraint(lambda name: name != FORBIDDEN_NAMESPACE, f"another namespace: {FORBIDDEN_NAMESPACE} is never touched"),
+]
 
 
-def _of_pods(selector: Any) -> Any:
+def _reject_deployment_selector(selector: Any) -> Any:
     # This is the syntax of a Deployment's selector.
     if isinstance(selector, Mapping) and selector.keys() & {"matchLabels", "matchExpressions"}:
         raise ValueError("the labels themselves, such as {app: web}")
     return selector
 
 
-_Selector = Annotated[dict[Label, Label], Meta(max_length=limits.LABELS), Written(_of_pods)]
+_Selector = Annotated[dict[Label, Label], Meta(max_length=limits.MAX_LABELS), Shorthand(_reject_deployment_selector)]
 
 
-class PodChoice(Part):
+class PodSelection(SpecModel):
     """The fields that select pods, and a container and port within them."""
 
     selector: Annotated[
@@ -74,13 +77,13 @@ class PodChoice(Part):
     namespace: Annotated[_Namespace | None, "Their namespace; if omitted, that of the document, or `default`."] = None
     node_selector: Annotated[
         dict[Label, Label],
-        Meta(max_length=limits.LABELS),
+        Meta(max_length=limits.MAX_LABELS),
         "Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone or "
         "kubernetes.io/hostname; if omitted, on any node.",
     ] = {}
-    count: Annotated[Annotated[int, Meta(ge=1, le=limits.PODS)] | None, "How many of these pods; if omitted, one."] = (
-        None
-    )
+    count: Annotated[
+        Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None, "How many of these pods; if omitted, one."
+    ] = None
     percent: Annotated[WholePercent | None, "Percentage of these pods, 1 to 100, rounded up, at least one pod."] = None
     container: Annotated[
         Name | None, "The container in which process faults and resource loads are injected; if omitted, the first."
@@ -97,7 +100,7 @@ class PodChoice(Part):
             return ExclusiveFields(("count", "percent"))
         return super().validate()
 
-    def rule(self, namespace: str) -> PodRule:
+    def to_rule(self, namespace: str) -> PodRule:
         """Return the selection in its resolved form. The document's `namespace` applies unless the selection has its
         own.
         """
@@ -113,13 +116,13 @@ class PodChoice(Part):
         )
 
 
-class TargetPods(PodChoice):
+class TargetPods(PodSelection):
     """Kubernetes pods, selected by labels or names. A pod is eligible only if it or its namespace has the annotation
     `raftchaos.io/chaos: enabled`.
     """
 
     names: Annotated[
-        Annotated[list[PodName], ONCE, Meta(min_length=1, max_length=limits.PODS)] | None,
+        Annotated[list[PodName], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_STEP_PODS)] | None,
         "Instead of `selector`: names of pods, such as database-0 of a StatefulSet; all of them, unless `count` or "
         "`percent` says fewer.",
     ] = None
@@ -131,12 +134,12 @@ class TargetPods(PodChoice):
             return MissingField("names, selector or namespace")
         return super().validate()
 
-    def rule(self, namespace: str) -> PodRule:
+    def to_rule(self, namespace: str) -> PodRule:
         """Return the selection in its resolved form, including the pod names."""
-        return replace(super().rule(namespace), names=tuple(self.names or ()))
+        return replace(super().to_rule(namespace), names=tuple(self.names or ()))
 
 
-class TargetService(PodChoice):
+class TargetService(PodSelection):
     """The pods behind a Kubernetes service."""
 
     name: Annotated[Name, "Name of the service."]
@@ -145,11 +148,11 @@ class TargetService(PodChoice):
         "Labels that a pod must have, in addition to the service's selector.",
     ] = {}
 
-    def rule(self, namespace: str) -> PodRule:
+    def to_rule(self, namespace: str) -> PodRule:
         """Return the selection in its resolved form, including the service's name."""
-        return replace(super().rule(namespace), service=self.name)
+        return replace(super().to_rule(namespace), service=self.name)
 
 
-def one_way(pods: TargetPods | None, services: list[TargetService]) -> Violation | None:
+def validate_pod_targets(pods: TargetPods | None, services: list[TargetService]) -> Violation | None:
     """Check that targets are given as pods or as services, but not as both."""
     return ExclusiveFields(("targetPods", "targetServices")) if pods is not None and services else None

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from raftchaos.model.judged import Judged
+from raftchaos.model.judged import Evaluation
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import HookAt, ResolvedOrchestration, seed_of_name
-from raftchaos.model.statuses import FINAL, TaskStatus
-from raftchaos.model.weak_spots import Searched
+from raftchaos.model.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.model.weak_spots import ExplorationRecord
 from raftchaos.records.record import Count, Record
 
 
-class Called(Record, frozen=True, array_like=True):
+class HookCall(Record, frozen=True, array_like=True):
     """The result of calling a hook."""
 
     hook: Count
@@ -46,7 +46,7 @@ class Task(Record, frozen=True):
     """
     recovering_ms: Count = 0
     """The time at which the last fault was reverted, if the task has been waiting for recovery since then."""
-    judged: Judged = Judged()
+    judged: Evaluation = Evaluation()
     """The evaluation of the service during the finished steps."""
     reserved: Count = 0
     """The maximum number of bytes that the task and its runs may occupy in a snapshot."""
@@ -63,7 +63,7 @@ class Task(Record, frozen=True):
     """The group of hooks that is being called, or was called last."""
     hooks_ms: Count = 0
     """The time at which that group became due."""
-    called: tuple[Called, ...] = ()
+    called: tuple[HookCall, ...] = ()
     """The results of the hooks that have been called."""
     services: tuple[str, ...] = ()
     """The services that the task's runs were granted, limited to the first few by name.
@@ -76,7 +76,7 @@ class Task(Record, frozen=True):
     """The iteration for which the pods were last looked up. A later iteration may have begun since."""
     joins: tuple[Count, ...] = ()
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
-    searched: Searched = Searched()
+    searched: ExplorationRecord = ExplorationRecord()
     """The progress of the exploration, if the task is one."""
 
     @property
@@ -87,7 +87,7 @@ class Task(Record, frozen=True):
         the same document.
         """
         experiment = self.orchestration
-        if experiment.explore is None or experiment.one_by_one:
+        if experiment.explore is None or experiment.is_sequential_exploration:
             return experiment.seed
         return seed_of_name(f"{experiment.seed}/{self.id}")
 
@@ -105,11 +105,11 @@ class Task(Record, frozen=True):
         )
 
     @property
-    def touched(self) -> bool:
+    def may_have_injected(self) -> bool:
         """Whether any of the task's faults may have been active. Until then, it may wait for other tasks' faults."""
         return bool(self.services)
 
     @property
     def unfinished(self) -> bool:
         """Whether the task's status can still change."""
-        return self.status not in FINAL
+        return self.status not in FINAL_TASK_STATUSES

@@ -15,30 +15,30 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.probe_counts import Under
+from raftchaos.model.probe_counts import CountsUnderFaults
 from raftchaos.records.record import Count, Finite, Record, Text
 
-RISK: Final = 0.05
+ALPHA: Final = 0.05
 """The maximum probability that an exploration reports any false weak spot.
 
 The same bound applies separately to wrongly reporting any fault set as tolerated.
 """
-HELD: Final = 0.1
+MAX_TOLERATED_FAILURE_SHARE: Final = 0.1
 """The service tolerates a fault set if less than this share of the affected requests fail."""
 PROBE_HEADER: Final = "Raftchaos-Probe"
 """The header that marks the requests of probes, so that they never take part in an exploration."""
 NO_HEADER: Final = "none"
 """The value of `explore.identity` for services that propagate no header."""
-NOWHERE: Final = (
+HEADER_MISSING_MESSAGES: Final = (
     "the header `{header}` arrives at no proxy",
     "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
     "into its own requests",
 )
 """The message and the advice for the case `Findings.header_reaches_no_proxy`."""
 
-Place = Annotated[int, Meta(ge=0, lt=limits.EXPLORE_FAULTS)]
+FaultIndex = Annotated[int, Meta(ge=0, lt=limits.MAX_EXPLORE_FAULTS)]
 """An index into `Exploration.candidates`."""
-Faults = Annotated[tuple[Place, ...], Meta(max_length=limits.EXPLORE_DRAWN)]
+FaultSet = Annotated[tuple[FaultIndex, ...], Meta(max_length=limits.MAX_TRIAL_FAULTS)]
 """A set of candidates, with at most one for each proxy."""
 _Share = Annotated[float, Meta(ge=0, le=1)]
 
@@ -46,8 +46,8 @@ _Share = Annotated[float, Meta(ge=0, le=1)]
 class Candidate(Record, frozen=True, omit_defaults=True):
     """A kind of fault at a particular proxy."""
 
-    proxy: Annotated[str, Meta(max_length=limits.PROXY_NAME)]
-    name: Annotated[str, Meta(max_length=limits.NAME)]
+    proxy: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)]
+    name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     """The document's name for the kind of fault, such as `down` or `slow`."""
     type: str
     parameters: Mapping[str, Any]
@@ -62,14 +62,14 @@ class Candidate(Record, frozen=True, omit_defaults=True):
 class Exploration(Record, frozen=True, omit_defaults=True):
     """The resolved configuration of an exploration: the faults that it may try, its objectives and its limits."""
 
-    entry: Annotated[str, Meta(max_length=limits.PROXY_NAME)]
+    entry: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)]
     """The proxy in front of the service, which selects the participants and observes their outcomes."""
-    candidates: Annotated[tuple[Candidate, ...], Meta(min_length=1, max_length=limits.EXPLORE_FAULTS)]
-    at_once: Annotated[int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE)] = 2
+    candidates: Annotated[tuple[Candidate, ...], Meta(min_length=1, max_length=limits.MAX_EXPLORE_FAULTS)]
+    at_once: Annotated[int, Meta(ge=1, le=limits.MAX_WEAK_SPOT_FAULTS)] = 2
     """The maximum number of faults in a weak spot."""
     header: str = "baggage"
     """The lowercase name of the header that the services propagate."""
-    known: tuple[Faults, ...] = ()
+    known: tuple[FaultSet, ...] = ()
     """The accepted weak spots, which are never tried and do not fail the task."""
     error_share: _Share = 0.01
     """The share of failures, beyond that of each of its subsets, that a fault set may cause without being a weak spot.
@@ -86,21 +86,21 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     """Whether the exploration only observes the traffic, and injects no faults."""
 
     @property
-    def one_by_one(self) -> bool:
+    def is_sequential(self) -> bool:
         """Whether each fault set is a step that affects all requests, because no header distinguishes them."""
         return self.header == NO_HEADER
 
     @property
-    def never_at_once(self) -> list[str]:
+    def mutually_exclusive_proxies(self) -> list[str]:
         """The proxies with global faults, if pairs are skipped because only one global fault is active at a time."""
         proxies = list(dict.fromkeys(candidate.proxy for candidate in self.candidates if candidate.everybody))
         return proxies if len(proxies) > 1 and self.at_once > 1 else []
 
 
-class Arm(Record, frozen=True):
+class ArmResult(Record, frozen=True):
     """The results of one arm of a paired test, that is, of the requests that had the same fault set."""
 
-    faults: Faults
+    faults: FaultSet
     requests: Count
     failed: Count
     """The number of failed requests, including the late ones."""
@@ -111,17 +111,17 @@ class Arm(Record, frozen=True):
 class WeakSpot(Record, frozen=True, omit_defaults=True):
     """A fault set that breaks the service, while no set with one fault less does."""
 
-    faults: Faults
+    faults: FaultSet
     endpoints: tuple[Text, ...]
     """The endpoint on which the paired test ran, followed by others that were seen to fail under the set."""
-    arms: tuple[Arm, ...]
+    arms: tuple[ArmResult, ...]
     """The results for the whole set, followed by those for each subset with one fault less."""
     after_seconds: Finite
     """The time of the discovery, measured from the start of the exploration."""
 
 
-class State(StrEnum):
-    """The state of knowledge about a fault set. `HELD` means that the service tolerates it."""
+class FaultSetState(StrEnum):
+    """The state of knowledge about a fault set. `MAX_TOLERATED_FAILURE_SHARE` means that the service tolerates it."""
 
     OPEN = "open"
     SUSPECTED = "suspected"
@@ -132,7 +132,7 @@ class State(StrEnum):
     """No request was seen to use all of the set's proxies."""
 
 
-class Doubt(StrEnum):
+class UndecidedReason(StrEnum):
     """The reason why a fault set is undecided."""
 
     NONE = ""
@@ -145,19 +145,19 @@ class Doubt(StrEnum):
     """One of the faults left most requests unchanged."""
 
 
-class Cell(Record, frozen=True, array_like=True):
+class FaultSetResult(Record, frozen=True, array_like=True):
     """The result for a single fault or a pair of faults, over all endpoints."""
 
-    faults: Faults
-    state: State
+    faults: FaultSet
+    state: FaultSetState
     touched: Count
     """The number of requests that were assigned the set and reached all of its proxies."""
     failed: Count
-    doubt: Doubt = Doubt.NONE
+    doubt: UndecidedReason = UndecidedReason.NONE
     """The reason why the set is undecided, if it is."""
 
 
-class Passing(StrEnum):
+class HeaderPropagation(StrEnum):
     """The fate of the header with the trial token on the way from the entry to a proxy."""
 
     ARRIVES = "arrives"
@@ -169,11 +169,11 @@ class Passing(StrEnum):
     """The proxy has seen no traffic."""
 
 
-class Reach(Record, frozen=True):
+class ProxyReach(Record, frozen=True):
     """The traffic that one proxy has seen, and whether trial tokens reach it."""
 
     proxy: Text
-    passing: Passing
+    passing: HeaderPropagation
     requests: Count
     marked: Count
     """The number of requests that carried a trial token."""
@@ -185,10 +185,10 @@ _PILE_UP_FACTOR: Final = 3
 _PILE_UP_WAIT_MS: Final = 300
 
 
-class Strain(Record, frozen=True):
+class LoadAmplification(Record, frozen=True):
     """The additional load that a fault causes, in retries or in concurrent requests."""
 
-    fault: Place
+    fault: FaultIndex
     calls_without: Finite
     """The number of requests at the fault's proxy per customer request that reaches it, without the fault."""
     calls_with: Finite
@@ -204,7 +204,7 @@ class Strain(Record, frozen=True):
         return self.open_factor >= _PILE_UP_FACTOR or self.wait_ms >= _PILE_UP_WAIT_MS
 
 
-class Ending(StrEnum):
+class ExplorationEndReason(StrEnum):
     """The reason why an exploration has nothing more to do."""
 
     NONE = ""
@@ -230,31 +230,33 @@ class Findings(Record, frozen=True, omit_defaults=True):
     """The number of participants that were affected by a fault and failed."""
     weak_spots: tuple[WeakSpot, ...] = ()
     """The weak spots in the order of their discovery."""
-    cells: tuple[Cell, ...] = ()
+    cells: tuple[FaultSetResult, ...] = ()
     """The results for single faults and pairs. `fault_sets_to_settle` adds the sets that are still open."""
-    reach: tuple[Reach, ...] = ()
-    strains: tuple[Strain, ...] = ()
+    reach: tuple[ProxyReach, ...] = ()
+    strains: tuple[LoadAmplification, ...] = ()
     """The load amplification of those faults that cause any."""
     unsearched: tuple[Text, ...] = ()
     """The busiest endpoints that got no faults, because too few of their requests took part or too many failed anyway.
     """
     unsearched_share: _Share = 0.0
     """The share of all requests that went to endpoints with too few participants."""
-    turn: Place | None = None
+    turn: FaultIndex | None = None
     """The global fault that is currently active."""
     remaining_seconds: Finite | None = None
     """The estimated time until every fault set is settled, or None if it is unknown."""
-    ending: Ending = Ending.NONE
+    ending: ExplorationEndReason = ExplorationEndReason.NONE
     memory: bytes = b""
     """The internal state of the search algorithm, which is never shown to users."""
 
     @property
-    def arrives_nowhere(self) -> bool:
+    def header_reaches_no_proxy(self) -> bool:
         """Whether proxies see HTTP requests, but none with the header. The requests may be bypassing the entry."""
-        return {reach.passing for reach in self.reach} - {Passing.UNUSED, Passing.NOT_HTTP} == {Passing.DROPPED}
+        return {reach.passing for reach in self.reach} - {HeaderPropagation.UNUSED, HeaderPropagation.NOT_HTTP} == {
+            HeaderPropagation.DROPPED
+        }
 
 
-def to_settle(exploration: Exploration, findings: Findings) -> list[Cell]:
+def fault_sets_to_settle(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
     """Return a result for each single fault and pair that must be settled, with the state `OPEN` if none exists yet.
 
     The list omits accepted weak spots, pairs that contain a weak spot, and pairs that are never tried: two faults at
@@ -262,20 +264,24 @@ def to_settle(exploration: Exploration, findings: Findings) -> list[Cell]:
     """
     candidates = exploration.candidates
     accepted = set(exploration.known)
-    results = {spot.faults: Cell(spot.faults, State.BROKEN, 0, 0) for spot in findings.weak_spots}
+    results = {spot.faults: FaultSetResult(spot.faults, FaultSetState.BROKEN, 0, 0) for spot in findings.weak_spots}
     pairable = [index for index in range(len(candidates)) if (index,) not in accepted and (index,) not in results]
     results |= {result.faults: result for result in findings.cells}
-    fault_sets: list[Faults] = [(index,) for index in range(len(candidates))]
+    fault_sets: list[FaultSet] = [(index,) for index in range(len(candidates))]
     if exploration.at_once > 1:
         for pair in combinations(pairable, 2):
             first = candidates[pair[0]]
             second = candidates[pair[1]]
             if first.proxy != second.proxy and not (first.everybody and second.everybody):
                 fault_sets.append(pair)
-    return [results.get(faults) or Cell(faults, State.OPEN, 0, 0) for faults in fault_sets if faults not in accepted]
+    return [
+        results.get(faults) or FaultSetResult(faults, FaultSetState.OPEN, 0, 0)
+        for faults in fault_sets
+        if faults not in accepted
+    ]
 
 
-class Searched(Record, frozen=True, omit_defaults=True):
+class ExplorationRecord(Record, frozen=True, omit_defaults=True):
     """The progress of a task's exploration."""
 
     findings: Findings = Findings()
@@ -283,11 +289,11 @@ class Searched(Record, frozen=True, omit_defaults=True):
     """The reason why the exploration has ended (see `raftchaos.core.reasons`), or "" while it continues."""
     absent: tuple[str, ...] = ()
     """The exploration's proxies that were not taking part on any node when it ended."""
-    last_turn: Place | None = None
+    last_turn: FaultIndex | None = None
     """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
     turn_ended_ms: Count = 0
     """The time at which that fault ended, or 0 if it did not end before the exploration did."""
-    counts: tuple[tuple[Count, Under], ...] = ()
+    counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
     """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
     again: Count | None = None
     """The index of the step that is being repeated, because a lost node or lease invalidated its first attempt."""

@@ -15,17 +15,17 @@ import yaml
 from msgspec import Struct, field
 
 from raftchaos import limits
-from raftchaos.model.problems import Origin, Path, Problems, shown
+from raftchaos.model.problems import Origin, Path, Problems, format_value
 from raftchaos.model.violations import DuplicateName, InvalidSyntax, SizeLimitExceeded, Violation
 
-_DIGITS: Final = 40
+_MAX_NUMBER_CHARS: Final = 40
 
 _INTEGER = re.compile(r"[-+]?[0-9]+")
 _OCTAL = re.compile(r"0o[0-7]+")
 _HEXADECIMAL = re.compile(r"0x[0-9a-fA-F]+")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 _INFINITY = re.compile(r"[-+]?\.(?:inf|Inf|INF)")
-_WORDS: Final[dict[str, object]] = {
+_KEYWORD_VALUES: Final[dict[str, object]] = {
     "": None,
     "~": None,
     "null": None,
@@ -46,7 +46,7 @@ _WORDS: Final[dict[str, object]] = {
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
-class _TooDeep(Exception):
+class _NestingTooDeepError(Exception):
     """The text exceeds the maximum nesting depth, so the rest of it is not parsed."""
 
 
@@ -65,11 +65,11 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
         actual = f"the control character U+{ord(unprintable.group()):04X}"
         problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax("text in YAML"))
         return []
-    builder = _Reader(file, problems)
+    builder = _DocumentBuilder(file, problems)
     try:
         for event in (events := iter(yaml.parse(text, Loader=_LOADER))):
             if isinstance(event, yaml.DocumentStartEvent):
-                builder.document(events)
+                builder.read_document(events)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark is not None else 1
@@ -85,114 +85,118 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
         problems.add(
             Origin(file, {(): 1}), (), f"no YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
         )
-    except _TooDeep:
+    except _NestingTooDeepError:
         pass
     return [document for document in builder.documents if document.data is not None]
 
 
-class _Reader(Struct):
+class _DocumentBuilder(Struct):
     """A builder of the documents in one text, from the parser's events."""
 
     file: str
     problems: Problems
     documents: list[RawDocument] = field(default_factory=list)
     _lines: dict[Path, int] = field(default_factory=dict)
-    _spoiled: set[Path] = field(default_factory=set)
+    _unreadable_paths: set[Path] = field(default_factory=set)
     _origin: Origin = field(default_factory=lambda: Origin(""))
 
-    def document(self, events: Iterator[Any]) -> None:
+    def read_document(self, events: Iterator[Any]) -> None:
         self._lines = {}
-        self._spoiled = set()
-        self._origin = Origin(self.file, self._lines, self._spoiled)
+        self._unreadable_paths = set()
+        self._origin = Origin(self.file, self._lines, self._unreadable_paths)
         event = next(events)
         self._lines[()] = event.start_mark.line + 1
-        data = self._value(event, events, ())
+        data = self._read_value(event, events, ())
         self.documents.append(RawDocument(data, self._origin))
 
-    def _value(self, event: Any, events: Iterator[Any], path: Path) -> Any:
+    def _read_value(self, event: Any, events: Iterator[Any], path: Path) -> Any:
         self._lines.setdefault(path, event.start_mark.line + 1)
         if isinstance(event, yaml.AliasEvent):
-            self._spoil(
+            self._report_unreadable(
                 path,
                 f"the alias *{str(event.anchor)[:20]}",
                 InvalidSyntax("the value itself, written out (aliases are not supported)"),
             )
             return None
         if event.anchor is not None:
-            self._note(
+            self._report(
                 path,
                 f"the anchor &{str(event.anchor)[:20]}",
                 InvalidSyntax("the value alone (anchors and aliases are not supported)"),
             )
         if event.tag is not None:
-            self._note(
+            self._report(
                 path, f"the tag {str(event.tag)[:40]}", InvalidSyntax("the value alone (tags are not supported)")
             )
         if isinstance(event, yaml.ScalarEvent):
-            return event.value if event.style else self._plain(event.value, path)
-        if len(path) >= limits.DOCUMENT_DEPTH:
-            self._note(
-                path[:4], f"more than {limits.DOCUMENT_DEPTH} levels", SizeLimitExceeded("a document of a few levels")
+            return event.value if event.style else self._resolve_scalar(event.value, path)
+        if len(path) >= limits.MAX_DOCUMENT_DEPTH:
+            self._report(
+                path[:4],
+                f"more than {limits.MAX_DOCUMENT_DEPTH} levels",
+                SizeLimitExceeded("a document of a few levels"),
             )
-            raise _TooDeep
+            raise _NestingTooDeepError
         if isinstance(event, yaml.SequenceStartEvent):
-            return self._sequence(events, path)
-        return self._mapping(events, path)
+            return self._read_sequence(events, path)
+        return self._read_mapping(events, path)
 
-    def _sequence(self, events: Iterator[Any], path: Path) -> list[Any]:
+    def _read_sequence(self, events: Iterator[Any], path: Path) -> list[Any]:
         items: list[Any] = []
         while not isinstance(event := next(events), yaml.SequenceEndEvent):
-            items.append(self._value(event, events, (*path, len(items))))
+            items.append(self._read_value(event, events, (*path, len(items))))
         return items
 
-    def _mapping(self, events: Iterator[Any], path: Path) -> dict[str, Any]:
+    def _read_mapping(self, events: Iterator[Any], path: Path) -> dict[str, Any]:
         mapping: dict[str, Any] = {}
         while not isinstance(event := next(events), yaml.MappingEndEvent):
             line = event.start_mark.line + 1
-            key = self._key(event, events, path, line)
+            key = self._read_key(event, events, path, line)
             if key is None or key in mapping:
                 if key is not None:
-                    self._twice((*path, key), line)
+                    self._report_duplicate_key((*path, key), line)
                 # The value is discarded. It is read under a path of its own, which no retained value has.
-                self._value(next(events), events, (*path, f"{key} (line {line})"))
+                self._read_value(next(events), events, (*path, f"{key} (line {line})"))
                 continue
             self._lines[(*path, key)] = line
-            mapping[key] = self._value(next(events), events, (*path, key))
+            mapping[key] = self._read_value(next(events), events, (*path, key))
         return mapping
 
-    def _key(self, event: Any, events: Iterator[Any], path: Path, line: int) -> str | None:
+    def _read_key(self, event: Any, events: Iterator[Any], path: Path, line: int) -> str | None:
         """Read a mapping key. Report it and return None if it is not a string."""
         if isinstance(event, yaml.ScalarEvent) and event.tag is None and event.anchor is None:
-            scalar = event.value if event.style else self._plain(event.value, (*path, event.value))
+            scalar = event.value if event.style else self._resolve_scalar(event.value, (*path, event.value))
             if isinstance(scalar, str):
                 return scalar
-            self._at(
+            self._report_at_line(
                 line,
                 path,
-                f"{shown(scalar)} as the name of a field",
+                f"{format_value(scalar)} as the name of a field",
                 InvalidSyntax(f'text, in quotes: "{event.value}"'),
             )
             return None
         key_path = (*path, f"(line {line})")
-        value = self._value(event, events, key_path)
+        value = self._read_value(event, events, key_path)
         if not isinstance(event, yaml.ScalarEvent | yaml.AliasEvent):
-            self._at(
+            self._report_at_line(
                 line,
                 path,
-                f"{shown(value)} as the name of a field",
+                f"{format_value(value)} as the name of a field",
                 InvalidSyntax("text (a template {{ … }} must be in quotes)"),
             )
-            self._spoiled.add(path)
+            self._unreadable_paths.add(path)
         return None
 
-    def _plain(self, text: str, path: Path) -> Any:
+    def _resolve_scalar(self, text: str, path: Path) -> Any:
         """Return the value of an unquoted scalar according to YAML 1.2."""
-        if text in _WORDS:
-            return _WORDS[text]
-        if len(text) > _DIGITS:
+        if text in _KEYWORD_VALUES:
+            return _KEYWORD_VALUES[text]
+        if len(text) > _MAX_NUMBER_CHARS:
             if _FLOAT.fullmatch(text) or _HEXADECIMAL.fullmatch(text) or _OCTAL.fullmatch(text):
-                self._spoil(
-                    path, f"a number of {len(text)} digits", SizeLimitExceeded(f"a number of at most {_DIGITS}")
+                self._report_unreadable(
+                    path,
+                    f"a number of {len(text)} digits",
+                    SizeLimitExceeded(f"a number of at most {_MAX_NUMBER_CHARS}"),
                 )
                 return None
             return text
@@ -206,16 +210,18 @@ class _Reader(Struct):
             return float(text.replace(".", ""))
         return text
 
-    def _twice(self, path: Path, line: int) -> None:
+    def _report_duplicate_key(self, path: Path, line: int) -> None:
         first_line = self._lines.get(path, 0)
-        self._at(line, path, f"this field again (as in line {first_line})", DuplicateName("each field once"))
+        self._report_at_line(
+            line, path, f"this field again (as in line {first_line})", DuplicateName("each field once")
+        )
 
-    def _at(self, line: int, path: Path, actual: str, violation: Violation) -> None:
+    def _report_at_line(self, line: int, path: Path, actual: str, violation: Violation) -> None:
         self.problems.add(Origin(self.file, {path: line}), path, actual, violation)
 
-    def _note(self, path: Path, actual: str, violation: Violation) -> None:
+    def _report(self, path: Path, actual: str, violation: Violation) -> None:
         self.problems.add(self._origin, path, actual, violation)
 
-    def _spoil(self, path: Path, actual: str, violation: Violation) -> None:
-        self._note(path, actual, violation)
-        self._spoiled.add(path)
+    def _report_unreadable(self, path: Path, actual: str, violation: Violation) -> None:
+        self._report(path, actual, violation)
+        self._unreadable_paths.add(path)

@@ -18,16 +18,16 @@ from raftchaos.core.commands import NoticesDelivered, encode
 from raftchaos.core.interfaces import ReplicatedLog
 from raftchaos.core.measures.meter import Meter
 from raftchaos.core.notices import Notice
-from raftchaos.core.request_ids import RequestIds
+from raftchaos.core.request_ids import RequestIdGenerator
 from raftchaos.core.state import ClusterState
-from raftchaos.notifiers.notifier import Notifier, NotSent
+from raftchaos.notifiers.notifier import DeliveryError, Notifier
 
-_NOTICE_RETRY_MOST: Final = 60.0
+_MAX_RETRY_DELAY_SECONDS: Final = 60.0
 
 log = logging.getLogger(__name__)
 
 
-class Courier:
+class NoticeDispatcher:
     """Delivers the notices of one receiver. All methods run in the event loop's thread."""
 
     def __init__(
@@ -37,26 +37,26 @@ class Courier:
         replicated: ReplicatedLog,
         is_active_leader: Callable[[], bool],
         state: Callable[[], ClusterState],
-        request_ids: RequestIds,
+        request_ids: RequestIdGenerator,
         clock: Clock,
         meter: Meter,
     ) -> None:
         """Create a dispatcher. `is_active_leader` says whether this peer leads and has applied all earlier terms."""
         self._notifier = notifier
         self._log = replicated
-        self._acting = is_active_leader
+        self._is_active_leader = is_active_leader
         self._state = state
         self._request_ids = request_ids
         self._clock = clock
         self._meter = meter
         self._wake = asyncio.Event()
-        self._delivered: dict[str, None] = {}
+        self._unrecorded_ids: dict[str, None] = {}
         """The IDs of the notices that were delivered, but that the replicated state still lists as pending."""
-        self._told: list[str] = []
+        self._proposed_ids: list[str] = []
         """The IDs in the last proposed command."""
-        self._told_at = float("-inf")
-        self._tried = (0, 0)
-        self._backoff = Backoff(limits.NOTICE_RETRY, _NOTICE_RETRY_MOST)
+        self._proposed_at = float("-inf")
+        self._last_attempted_position = (0, 0)
+        self._backoff = Backoff(limits.NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
 
@@ -64,38 +64,39 @@ class Courier:
         """Deliver notices until this task is canceled."""
         while True:
             self._wake.clear()
-            notice = self._next() if self._acting() else None
-            self._tell(has_more=notice is not None)
+            notice = self._next_notice() if self._is_active_leader() else None
+            self._record_deliveries(has_more=notice is not None)
             if notice is not None:
                 await self._deliver(notice)
             else:
-                await self._rest()
+                await self._wait_for_work()
 
-    async def _rest(self) -> None:
+    async def _wait_for_work(self) -> None:
         """Wait for a change of state, or until an unconfirmed command should be proposed again."""
         try:
-            async with asyncio.timeout(limits.PROPOSAL_PATIENCE if self._delivered else None):
+            async with asyncio.timeout(limits.PROPOSAL_RETRY_DELAY if self._unrecorded_ids else None):
                 await self._wake.wait()
         except TimeoutError:
             return
 
-    def _waiting(self) -> list[Notice]:
+    def _pending_notices(self) -> list[Notice]:
         """Return the notices that the state lists as pending for this receiver, oldest first."""
         name = self._notifier.name
         return [notice for notice in self._state().notices.values() if name in notice.waiting]
 
-    def _next(self) -> Notice | None:
+    def _next_notice(self) -> Notice | None:
         """Return the next notice in round-robin order, so that a failing one does not block the others."""
-        undelivered = [notice for notice in self._waiting() if notice.id not in self._delivered]
+        undelivered = [notice for notice in self._pending_notices() if notice.id not in self._unrecorded_ids]
         return next(
-            (notice for notice in undelivered if notice.place > self._tried), undelivered[0] if undelivered else None
+            (notice for notice in undelivered if notice.position > self._last_attempted_position),
+            undelivered[0] if undelivered else None,
         )
 
     async def _deliver(self, notice: Notice) -> None:
-        self._tried = notice.place
+        self._last_attempted_position = notice.position
         try:
             await self._notifier.send(notice)
-        except NotSent as error:
+        except DeliveryError as error:
             self._meter.notified(self._notifier.type, "failed")
             delay = self._backoff.next()
             log.warning(
@@ -109,24 +110,26 @@ class Courier:
             await asyncio.sleep(delay)
         else:
             self._backoff.reset()
-            self._delivered[notice.id] = None
+            self._unrecorded_ids[notice.id] = None
             self._meter.notified(self._notifier.type, "sent")
 
-    def _tell(self, *, has_more: bool) -> None:
+    def _record_deliveries(self, *, has_more: bool) -> None:
         """Propose a command that records the delivered notices.
 
         The command is proposed immediately if it is new and no more notices are pending. Otherwise, commands are
         rate-limited.
         """
-        if not self._delivered:
+        if not self._unrecorded_ids:
             return
-        pending_ids = {notice.id for notice in self._waiting()}
-        self._delivered = {notice_id: None for notice_id in self._delivered if notice_id in pending_ids}
+        pending_ids = {notice.id for notice in self._pending_notices()}
+        self._unrecorded_ids = {notice_id: None for notice_id in self._unrecorded_ids if notice_id in pending_ids}
         now = self._clock.boot()
-        min_interval = limits.PROPOSAL_PATIENCE if has_more or self._told == list(self._delivered) else 0.0
-        if not self._delivered or now - self._told_at < min_interval or not self._acting():
+        min_interval = (
+            limits.PROPOSAL_RETRY_DELAY if has_more or self._proposed_ids == list(self._unrecorded_ids) else 0.0
+        )
+        if not self._unrecorded_ids or now - self._proposed_at < min_interval or not self._is_active_leader():
             return
-        command = encode(NoticesDelivered(self._notifier.name, list(self._delivered)))
+        command = encode(NoticesDelivered(self._notifier.name, list(self._unrecorded_ids)))
         if self._log.propose_as_leader(self._request_ids.next(), command, self._log.status().term):
-            self._told = list(self._delivered)
-            self._told_at = now
+            self._proposed_ids = list(self._unrecorded_ids)
+            self._proposed_at = now

@@ -16,32 +16,39 @@ from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.clock import Clock
 from raftchaos.core.notices import Notice
-from raftchaos.errors import MachineUnusable
-from raftchaos.files import absolute, read_regular
-from raftchaos.identity.private import check_private
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.files import absolute_path, read_regular_file
+from raftchaos.identity.private import check_private_file
 from raftchaos.model.hiding import HIDDEN
-from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, good_url
+from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.model.statuses import Verdict
-from raftchaos.notifiers.payloads import ID_HEADER, SIGNATURE_HEADER, id_of, signature, slack_body, webhook_body
+from raftchaos.notifiers.payloads import (
+    ID_HEADER,
+    SIGNATURE_HEADER,
+    global_notice_id,
+    signature,
+    slack_body,
+    webhook_body,
+)
 
-_SECRET_LEAST: Final = 16
-_SECRET_MOST: Final = 4 * 1024
+_MIN_SECRET_BYTES: Final = 16
+_MAX_SECRET_BYTES: Final = 4 * 1024
 
-Ask = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
+RunProbe = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
 """Runs a probe once in the sandbox and returns its failure, or None if it passed."""
 
 
-class NotSent(Exception):
+class DeliveryError(Exception):
     """A delivery was not confirmed, although the receiver may have the notice. The message contains no secret."""
 
 
 class Notifier:
     """The client for one configured receiver."""
 
-    def __init__(self, settings: NotifierSettings, clock: Clock, cluster: str, run_probe: Ask) -> None:
+    def __init__(self, settings: NotifierSettings, clock: Clock, cluster: str, run_probe: RunProbe) -> None:
         """Create a notifier and read its secret.
 
         Raises:
@@ -50,16 +57,16 @@ class Notifier:
         self.name = settings.name
         self.type = settings.type
         self._only_failures = settings.only_failures
-        secret = _secret(settings)
+        secret = _read_secret(settings)
         self._clock = clock
-        self._cluster = cluster
-        self._ask = run_probe
+        self._cluster_id = cluster
+        self._run_probe = run_probe
         if settings.type == SLACK:  # Slack's secret is the URL itself, and its requests are not signed.
             self._url = secret.decode()
-            self._key = b""
+            self._signing_key = b""
         else:
             self._url = settings.url
-            self._key = secret
+            self._signing_key = secret
 
     async def send(self, notice: Notice) -> None:
         """Send a notice once, unless the receiver's settings filter it out.
@@ -72,43 +79,46 @@ class Notifier:
         headers = {
             "User-Agent": f"raftchaos/{VERSION}",
             "Content-Type": "application/json",
-            ID_HEADER: id_of(self._cluster, notice),
+            ID_HEADER: global_notice_id(self._cluster_id, notice),
         }
         if self.type == SLACK:
-            body = slack_body(self._cluster, notice)
+            body = slack_body(self._cluster_id, notice)
         else:
-            body = webhook_body(self._cluster, notice)
-            headers[SIGNATURE_HEADER] = signature(self._key, int(self._clock.wall()), body)
+            body = webhook_body(self._cluster_id, notice)
+            headers[SIGNATURE_HEADER] = signature(self._signing_key, int(self._clock.wall()), body)
         request = {"url": self._url, "method": "POST", "headers": headers, "body": body.decode()}
-        if proxy := _proxy_to(self._url):
+        if proxy := _proxy_for(self._url):
             request["proxyUrl"] = proxy
-        failure = await self._ask(ResolvedProbe(self.name, "http", request, {}, timeout_seconds=limits.NOTICE_TRY))
+        failure = await self._run_probe(
+            ResolvedProbe(self.name, "http", request, {}, timeout_seconds=limits.NOTICE_TIMEOUT)
+        )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
             failure = replace(failure, redirect=HIDDEN)  # It may repeat the receiver's URL, which may be a secret.
         if failure is not None:
-            raise NotSent(describe_failure(failure))
+            raise DeliveryError(describe_failure(failure))
 
 
-def _proxy_to(url: str) -> str:
+def _proxy_for(url: str) -> str:
     """Return the proxy for a URL according to variables such as HTTPS_PROXY and NO_PROXY, or an empty string."""
     parts = urlsplit(url)
     return "" if proxy_bypass(parts.hostname or "") else getproxies().get(parts.scheme, "")
 
 
-def _secret(settings: NotifierSettings) -> bytes:
-    path = absolute(settings.file)
+def _read_secret(settings: NotifierSettings) -> bytes:
+    path = absolute_path(settings.file)
     subject = f"the notifier {settings.name}"
-    check_private(path)
+    check_private_file(path)
     try:
-        secret = read_regular(path, _SECRET_MOST + 1).strip()
+        secret = read_regular_file(path, _MAX_SECRET_BYTES + 1).strip()
     except OSError as error:
-        raise MachineUnusable(f"cannot read the secret of {subject} in {path}: {error.strerror}") from None
+        raise HostEnvironmentError(f"cannot read the secret of {subject} in {path}: {error.strerror}") from None
     if settings.type == SLACK:
-        if not secret.isascii() or not good_url(secret.decode("ascii", "replace")):
-            raise MachineUnusable(f"found no valid URL for {subject} in {path}, expected {URL_RULE}")
-    elif not _SECRET_LEAST <= len(secret) <= _SECRET_MOST:
-        raise MachineUnusable(
-            f"the secret of {subject} in {path} has {len(secret)} bytes, expected {_SECRET_LEAST} to {_SECRET_MOST}",
+        if not secret.isascii() or not is_secure_url(secret.decode("ascii", "replace")):
+            raise HostEnvironmentError(f"found no valid URL for {subject} in {path}, expected {URL_RULE}")
+    elif not _MIN_SECRET_BYTES <= len(secret) <= _MAX_SECRET_BYTES:
+        raise HostEnvironmentError(
+            f"the secret of {subject} in {path} has {len(secret)} bytes, "
+            f"expected {_MIN_SECRET_BYTES} to {_MAX_SECRET_BYTES}",
             hint="`openssl rand -hex 32` makes a good one",
         )
     return secret

@@ -18,12 +18,12 @@ SIGNATURE_HEADER: Final = "Raftchaos-Signature"
 _SLACK_ESCAPES: Final = (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"))
 
 
-def id_of(cluster: str, notice: Notice) -> str:
+def global_notice_id(cluster: str, notice: Notice) -> str:
     """Return the globally unique ID of a notice, by which receivers recognize duplicates."""
     return f"{cluster}/{notice.id}"
 
 
-def sentence(notice: Notice) -> str:
+def describe_notice(notice: Notice) -> str:
     """Return a one-sentence description of a notice."""
     reason_suffix = f": {notice.plain_reason or notice.reason}" if notice.reason else ""
     actor_suffix = f" by {notice.by}" if notice.by else ""
@@ -37,11 +37,11 @@ def sentence(notice: Notice) -> str:
 def webhook_body(cluster: str, notice: Notice) -> bytes:
     """Return the JSON body for a generic webhook."""
     payload: dict[str, Any] = {
-        "id": id_of(cluster, notice),
+        "id": global_notice_id(cluster, notice),
         "cluster": cluster,
         "kind": notice.kind,
         "time": datetime.fromtimestamp(notice.wall_ms / 1000, UTC).isoformat(timespec="milliseconds"),
-        "text": sentence(notice),
+        "text": describe_notice(notice),
         "task": notice.task,
         "run": notice.run,
         "node": notice.node,
@@ -56,10 +56,12 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
 
 def slack_body(cluster: str, notice: Notice) -> bytes:
     """Return the JSON body for Slack and compatible receivers."""
-    text = sentence(notice)
+    text = describe_notice(notice)
     for character, escape in _SLACK_ESCAPES:
         text = text.replace(character, escape)
-    return json.dumps({"text": f"{text}\n`{id_of(cluster, notice)}`"}, ensure_ascii=False).encode("utf-8", "replace")
+    return json.dumps({"text": f"{text}\n`{global_notice_id(cluster, notice)}`"}, ensure_ascii=False).encode(
+        "utf-8", "replace"
+    )
 
 
 def signature(secret: bytes, timestamp: int, body: bytes) -> str:

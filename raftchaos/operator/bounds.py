@@ -7,30 +7,30 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftchaos.model.names import PROTECTED
+from raftchaos.model.names import SYSTEM_NAMESPACES
 from raftchaos.model.problems import Origin, Path, Problems
 from raftchaos.model.resolved import ResolvedOrchestration, SafetyLimits, TargetRule
 from raftchaos.model.safety import SELF_HARM, Safety
 from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.variables import rendered
+from raftchaos.model.variables import render_document
 from raftchaos.model.violations import ForbiddenByPolicy
 
-_DEFAULTS: Final = Safety().complete()
-_SECRET: Final = re.compile("auth|cookie|token|secret|key", re.IGNORECASE)
+_SAFETY_DEFAULTS: Final = Safety().to_document()
+_SECRET_HEADER_NAME: Final = re.compile("auth|cookie|token|secret|key", re.IGNORECASE)
 
 Spec = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
+class OperatorPolicy:
     """The limits that the operator enforces, both when an experiment is applied and when it starts."""
 
-    protected: frozenset[str] = frozenset(PROTECTED)
+    protected: frozenset[str] = frozenset(SYSTEM_NAMESPACES)
     """The namespaces in which no experiment may be created, and whose pods must not be targeted."""
     radius: Mapping[str, int] | None = None
     """The maximum blast radius: the highest allowed value for each field of `spec.safety`, such as maxNodes."""
 
-    def within(self, spec: Spec) -> dict[str, Any]:
+    def apply_limits(self, spec: Spec) -> dict[str, Any]:
         """Return a copy of the spec in which the missing limits of `safety` are set to the policy's maximums.
 
         If a limit is added, the defaults that Kubernetes would fill in are added too.
@@ -39,15 +39,15 @@ class Bounds:
         added_limits = {name: maximum for name, maximum in (self.radius or {}).items() if safety.get(name) is None}
         if not added_limits:
             return dict(spec)
-        return {**spec, "safety": {**_DEFAULTS, **safety, **added_limits}}
+        return {**spec, "safety": {**_SAFETY_DEFAULTS, **safety, **added_limits}}
 
     def check(self, spec: Spec, namespace: str, origin: Origin, problems: Problems) -> None:
         """Add each violation of the policy to `problems`.
 
         The spec does not have to be valid. Its expressions are evaluated before it is checked.
         """
-        spec = rendered({"spec": spec}, origin, Problems(), ())[0]["spec"]
-        for path, name in ((("metadata", "namespace"), namespace), *_namespaces(spec, ("spec",))):
+        spec = render_document({"spec": spec}, origin, Problems(), ())[0]["spec"]
+        for path, name in ((("metadata", "namespace"), namespace), *_target_namespaces(spec, ("spec",))):
             if name in self.protected:
                 problems.add(origin, path, f"{name}, which is protected", ForbiddenByPolicy("another namespace"))
         safety = spec.get("safety")
@@ -62,10 +62,10 @@ class Bounds:
                 )
 
 
-def _namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
+def _target_namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
     """Yield the path and the name of each namespace whose pods a spec or a step targets."""
     if isinstance(section.get("else"), Mapping):
-        yield from _namespaces(section["else"], (*path, "else"))
+        yield from _target_namespaces(section["else"], (*path, "else"))
     children: list[tuple[Path, Any]] = [(("targetPods",), section.get("targetPods"))]
     for field in ("targetServices", "steps"):
         elements = section.get(field)
@@ -74,12 +74,12 @@ def _namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
     for child_path, child in children:
         if isinstance(child, Mapping):
             if child_path[0] == "steps":
-                yield from _namespaces(child, (*path, *child_path))
+                yield from _target_namespaces(child, (*path, *child_path))
             elif isinstance(child.get("namespace"), str):
                 yield (*path, *child_path, "namespace"), child["namespace"]
 
 
-def risks(experiment: ResolvedOrchestration) -> Iterator[str]:
+def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     """Yield a warning of at most 120 characters for each risk that the author may have overlooked."""
     if not experiment.steady_state and experiment.explore is None:
         yield "without spec.steadyState the verdict cannot say whether the service survives"
@@ -91,14 +91,14 @@ def risks(experiment: ResolvedOrchestration) -> Iterator[str]:
         and experiment.mode is CoordinationMode.PARALLEL
     ):
         yield "all nodes may have faults at the same time: spec.safety.maxNodes limits them"
-    if experiment.one_by_one:
+    if experiment.is_sequential_exploration:
         yield f"all customers get up to {len(experiment.steps)} successive fault sets: spec.explore.identity is none"
     elif experiment.explore is not None and not experiment.explore.look_only:
         if experiment.explore.customers_share == 1:
             yield "all requests at the entry may get faults: spec.safety.customersPercent limits them"
         if any(candidate.everybody for candidate in experiment.explore.candidates):
             yield "all customers get the faults of the proxies in spec.explore.everybody, one set at a time"
-    if SELF_HARM in experiment.disarmed:
+    if SELF_HARM in experiment.disarmed_safety_nets:
         yield "spec.safety.disarm lets faults cut peers off and fill their disks"
     for step in experiment.steps:
         if any(fault.one_shot for fault in step.faults):
@@ -107,5 +107,7 @@ def risks(experiment: ResolvedOrchestration) -> Iterator[str]:
     headers_by_sender: list[tuple[str, Any]] = [(load.name, load.sends.headers) for load in experiment.load]
     headers_by_sender += [(probe.name, probe.parameters.get("headers")) for probe in probes]
     for name, headers in headers_by_sender:
-        if any(_SECRET.search(header) for header, value in (headers or {}).items() if isinstance(value, str)):
+        if any(
+            _SECRET_HEADER_NAME.search(header) for header, value in (headers or {}).items() if isinstance(value, str)
+        ):
             yield f"anyone who can read this resource sees the secret in the headers of {name[:40]!r}"

@@ -8,19 +8,21 @@ from typing import Final
 import yaml
 
 from raftchaos.model.documents import API_VERSION, ChaosOrchestration, ChaosScenario
-from raftchaos.model.names import NAME_LETTERS, NAME_RULE
+from raftchaos.model.names import NAME_PATTERN, NAME_RULE
 from raftchaos.model.schemas import Json, schema_of
-from raftchaos.operator.schema import Rules, structural
-from raftchaos.operator.status import Status
+from raftchaos.operator.schema import CelRules, to_structural_schema
+from raftchaos.operator.status import ResourceStatus
 
 GROUP, _, VERSION = API_VERSION.partition("/")
 
-_COUNT: Final = {"count or percent, not both": "!has(self.count) || !has(self.percent)"}
-_PODS: Final = {"targetPods or targetServices, not both": "!has(self.targetPods) || !has(self.targetServices)"}
-_TOGETHER: Final[Rules] = {
+_COUNT_OR_PERCENT_RULE: Final = {"count or percent, not both": "!has(self.count) || !has(self.percent)"}
+_PODS_OR_SERVICES_RULE: Final = {
+    "targetPods or targetServices, not both": "!has(self.targetPods) || !has(self.targetServices)"
+}
+_CROSS_FIELD_RULES: Final[CelRules] = {
     "TargetNodes": {
         "names or selector, not both": "!has(self.names) || !has(self.selector)",
-        **_COUNT,
+        **_COUNT_OR_PERCENT_RULE,
     },
     "Step": {
         "one of scenario, faults and orchestration": "has(self.scenario) != has(self.faults)",
@@ -29,33 +31,33 @@ _TOGETHER: Final[Rules] = {
         "retries with backoffSeconds": "!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)",
         # `else` is reserved in CEL, so it is escaped.
         "when with else": "!has(self.__else__) || has(self.when)",
-        **_PODS,
+        **_PODS_OR_SERVICES_RULE,
     },
-    "OrchestrationSpec": {"either steps or explore": "has(self.steps) != has(self.explore)", **_PODS},
+    "OrchestrationSpec": {"either steps or explore": "has(self.steps) != has(self.explore)", **_PODS_OR_SERVICES_RULE},
     "TargetPods": {
-        **_COUNT,
+        **_COUNT_OR_PERCENT_RULE,
         "names, selector or namespace": (
             "has(self.names) || has(self.__namespace__) || (has(self.selector) && size(self.selector) > 0)"
         ),
         "names or selector, not both": "!has(self.names) || !has(self.selector) || size(self.selector) == 0",
     },
-    "TargetService": _COUNT,
-    "Search": {"from and to that differ": "self.from != self.to"},
+    "TargetService": _COUNT_OR_PERCENT_RULE,
+    "StrengthSearch": {"from and to that differ": "self.from != self.to"},
     "Ramp": {"from and to that differ": "self.from != self.to"},
 }
 """The CEL rules that relate several fields, by model class. Their messages match those of the models."""
 
-_NAME: Final = {
-    NAME_RULE: f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_LETTERS}$')",
+_VALID_NAME_RULE: Final = {
+    NAME_RULE: f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_PATTERN}$')",
 }
-_ONCE: Final = {
+_IMMUTABLE_SPEC_RULE: Final = {
     "it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and runs FILE anew": (
         "!has(oldSelf.status) || !has(oldSelf.status.taskId) || self.spec == oldSelf.spec"
         " || (has(oldSelf.status.phase) && oldSelf.status.phase == 'Scheduled')"
     ),
 }
 
-_COLUMNS: Final = {
+_PRINTER_COLUMNS: Final = {
     "Phase": ("string", ".status.phase", 0),
     "Step": ("integer", ".status.currentStep", 0),
     "Of": ("integer", ".status.totalSteps", 0),
@@ -68,17 +70,17 @@ _COLUMNS: Final = {
 """The type, JSONPath and priority of each column of `kubectl get`. Priority 1 appears only with `-o wide`."""
 
 
-def crds() -> list[Json]:
+def build_crds() -> list[Json]:
     """Return the definitions of ChaosOrchestration and ChaosScenario."""
-    orchestration = _crd(ChaosOrchestration, ["chaos"], _NAME | _ONCE)
+    orchestration = _build_crd(ChaosOrchestration, ["chaos"], _VALID_NAME_RULE | _IMMUTABLE_SPEC_RULE)
     version = orchestration["spec"]["versions"][0]
-    version["schema"]["openAPIV3Schema"]["properties"]["status"] = structural(schema_of(Status), {})
+    version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
     version["subresources"] = {"status": {}}
     version["additionalPrinterColumns"] = [
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}
-        for name, (type_, path, priority) in _COLUMNS.items()
+        for name, (type_, path, priority) in _PRINTER_COLUMNS.items()
     ]
-    return [orchestration, _crd(ChaosScenario, [], _NAME)]
+    return [orchestration, _build_crd(ChaosScenario, [], _VALID_NAME_RULE)]
 
 
 def as_yaml(documents: list[Json]) -> str:
@@ -87,7 +89,9 @@ def as_yaml(documents: list[Json]) -> str:
     return yaml.safe_dump_all(copies, sort_keys=False, width=120, allow_unicode=True)
 
 
-def _crd(model: type[ChaosOrchestration] | type[ChaosScenario], short_names: list[str], rules: dict[str, str]) -> Json:
+def _build_crd(
+    model: type[ChaosOrchestration] | type[ChaosScenario], short_names: list[str], rules: dict[str, str]
+) -> Json:
     kind = model.__name__
     spec = schema_of(model)["properties"]["spec"]
     singular = kind.lower()
@@ -99,7 +103,7 @@ def _crd(model: type[ChaosOrchestration] | type[ChaosScenario], short_names: lis
             "apiVersion": {"type": "string"},
             "kind": {"type": "string"},
             "metadata": {"type": "object"},
-            "spec": structural(spec, _TOGETHER),
+            "spec": to_structural_schema(spec, _CROSS_FIELD_RULES),
         },
         "x-kubernetes-validations": [{"rule": rule, "message": message} for message, rule in rules.items()],
     }

@@ -14,24 +14,24 @@ from typing import Any, Final
 
 from msgspec import convert
 
-from raftchaos.operator.status import Phase, Status
+from raftchaos.operator.status import ResourcePhase, ResourceStatus
 
 FINALIZER: Final = "raftchaos.io/revert"
 """The finalizer that keeps Kubernetes from deleting a resource before its faults are reverted."""
-TRACE: Final = "raftchaos.io/task"
+TASK_ANNOTATION: Final = "raftchaos.io/task"
 """The annotation that holds the task ID. Unlike the status, it survives in copies and backups."""
-PAUSED: Final = "raftchaos.io/paused"
+PAUSED_ANNOTATION: Final = "raftchaos.io/paused"
 """The annotation with which users pause (`true`) and resume (`false`) an experiment, whose spec is immutable."""
-START_WITHIN: Final = 600.0
+START_DEADLINE_SECONDS: Final = 600.0
 """An experiment must start within this time of its creation, so that a forgotten one injects no faults."""
 
-_TASK_NAME: Final = 43  # With a hyphen and a UID, this reaches the maximum length of a task ID.
-_UID: Final = 36
-_SCHEDULE_NAME: Final = 40
+_TASK_PREFIX_LENGTH: Final = 43  # With a hyphen and a UID, this reaches the maximum length of a task ID.
+_UID_LENGTH: Final = 36
+_SCHEDULE_PREFIX_LENGTH: Final = 40
 _SCHEDULE_SUFFIX_LENGTH: Final = 8
 
 
-class Action(Enum):
+class ReconcileAction(Enum):
     """The next step in reconciling a resource."""
 
     NOTHING = auto()
@@ -58,20 +58,20 @@ class Action(Enum):
 
 
 @dataclass(frozen=True)
-class Resource:
+class ExperimentResource:
     """A ChaosOrchestration resource as the API server returned it."""
 
-    data: dict[str, Any]
+    manifest: dict[str, Any]
 
     @cached_property
-    def status(self) -> Status:
+    def status(self) -> ResourceStatus:
         """The parsed `status` field."""
-        return convert(self.data.get("status", {}), Status)
+        return convert(self.manifest.get("status", {}), ResourceStatus)
 
     @property
     def metadata(self) -> dict[str, Any]:
         """The `metadata` field."""
-        metadata: dict[str, Any] = self.data["metadata"]
+        metadata: dict[str, Any] = self.manifest["metadata"]
         return metadata
 
     @property
@@ -85,29 +85,29 @@ class Resource:
         return self.uid, str(self.metadata.get("resourceVersion", ""))
 
     @property
-    def place(self) -> tuple[str, str]:
+    def namespaced_name(self) -> tuple[str, str]:
         """The namespace and the name."""
         return str(self.metadata["namespace"]), str(self.metadata["name"])
 
     @property
-    def label(self) -> str:
+    def display_name(self) -> str:
         """The resource as `NAMESPACE/NAME`, for messages."""
-        return "/".join(self.place)
+        return "/".join(self.namespaced_name)
 
     @property
-    def task(self) -> str:
+    def task_id(self) -> str:
         """The ID of the resource's task. It never changes, so the resource runs once however often it is submitted."""
-        return f"{self.metadata['name'][:_TASK_NAME].rstrip('.-')}-{self.uid}"
+        return f"{self.metadata['name'][:_TASK_PREFIX_LENGTH].rstrip('.-')}-{self.uid}"
 
     @property
-    def scheduled(self) -> bool:
+    def is_scheduled(self) -> bool:
         """Whether the resource has a schedule, or had one when its status was written."""
-        return self.data["spec"].get("schedule") is not None or self.status.phase is Phase.SCHEDULED
+        return self.manifest["spec"].get("schedule") is not None or self.status.phase is ResourcePhase.SCHEDULED
 
     @property
-    def schedule(self) -> str:
+    def schedule_name(self) -> str:
         """The name of the resource's schedule in the cluster. A part of the UID makes it unique."""
-        return f"{self.metadata['name'][:_SCHEDULE_NAME].rstrip('.-')}-{self.uid[:_SCHEDULE_SUFFIX_LENGTH]}"
+        return f"{self.metadata['name'][:_SCHEDULE_PREFIX_LENGTH].rstrip('.-')}-{self.uid[:_SCHEDULE_SUFFIX_LENGTH]}"
 
     @property
     def finalizers(self) -> list[str]:
@@ -115,57 +115,64 @@ class Resource:
         return list(self.metadata.get("finalizers", []))
 
     @property
-    def trace(self) -> str:
+    def annotated_task_id(self) -> str:
         """The task ID in the resource's annotation, or an empty string."""
-        return str(self.metadata.get("annotations", {}).get(TRACE, ""))
+        return str(self.metadata.get("annotations", {}).get(TASK_ANNOTATION, ""))
 
     @property
-    def held(self) -> bool:
+    def is_claimed(self) -> bool:
         """Whether the resource has both the operator's finalizer and the annotation with its own task ID."""
-        return FINALIZER in self.finalizers and self.trace == self.task
+        return FINALIZER in self.finalizers and self.annotated_task_id == self.task_id
 
     @property
-    def copied(self) -> bool:
+    def is_copy(self) -> bool:
         """Whether the resource refers to the task of an earlier resource with the same name.
 
         This happens when it is restored from a backup or from the output of `kubectl get -o yaml`. A copy with a
         different name counts as a new experiment.
         """
-        has_foreign_status = self.status.task_id not in (None, self.task)
-        return has_foreign_status or (self.trace != self.task and self.trace[:-_UID] == self.task[:-_UID])
+        has_foreign_status = self.status.task_id not in (None, self.task_id)
+        return has_foreign_status or (
+            self.annotated_task_id != self.task_id
+            and self.annotated_task_id[:-_UID_LENGTH] == self.task_id[:-_UID_LENGTH]
+        )
 
     @property
-    def created(self) -> float:
+    def created_at(self) -> float:
         """The creation time, in seconds since the epoch."""
         return datetime.fromisoformat(self.metadata["creationTimestamp"]).timestamp()
 
-    def age(self, now: float) -> float:
+    def age_seconds(self, now: float) -> float:
         """Return the seconds since the resource was created."""
-        return now - self.created
+        return now - self.created_at
 
 
-def next_action(resource: Resource, now: float) -> Action:
+def next_action(resource: ExperimentResource, now: float) -> ReconcileAction:
     """Return the next action for a resource. `now` is in seconds since the epoch."""
-    if resource.scheduled:
+    if resource.is_scheduled:
         if resource.metadata.get("deletionTimestamp"):
-            return Action.DROP if FINALIZER in resource.finalizers else Action.NOTHING
+            return ReconcileAction.DROP if FINALIZER in resource.finalizers else ReconcileAction.NOTHING
         is_spec_observed = resource.status.observed_generation == resource.metadata["generation"]
-        return Action.NOTHING if is_spec_observed and resource.status.phase is Phase.REFUSED else Action.KEEP
+        return (
+            ReconcileAction.NOTHING
+            if is_spec_observed and resource.status.phase is ResourcePhase.REFUSED
+            else ReconcileAction.KEEP
+        )
     phase = resource.status.phase
-    has_started = resource.status.task_id == resource.task
-    has_ended = phase is not None and phase.ended
+    has_started = resource.status.task_id == resource.task_id
+    has_ended = phase is not None and phase.is_final
     if resource.metadata.get("deletionTimestamp"):
         if FINALIZER not in resource.finalizers:
-            return Action.NOTHING
-        return Action.WITHDRAW if has_started and not has_ended else Action.RELEASE
+            return ReconcileAction.NOTHING
+        return ReconcileAction.WITHDRAW if has_started and not has_ended else ReconcileAction.RELEASE
     if has_started:
         if has_ended:
-            return Action.NOTHING
-        if phase is not Phase.SUBMITTING:
-            return Action.MIRROR
-        return Action.SUBMIT if resource.age(now) < START_WITHIN else Action.GIVE_UP
-    if phase in (Phase.NOT_STARTED, Phase.REFUSED):
-        return Action.NOTHING
-    if resource.copied:
-        return Action.REJECT_COPY
-    return Action.CLAIM if resource.age(now) < START_WITHIN else Action.REJECT_OLD
+            return ReconcileAction.NOTHING
+        if phase is not ResourcePhase.SUBMITTING:
+            return ReconcileAction.MIRROR
+        return ReconcileAction.SUBMIT if resource.age_seconds(now) < START_DEADLINE_SECONDS else ReconcileAction.GIVE_UP
+    if phase in (ResourcePhase.NOT_STARTED, ResourcePhase.REFUSED):
+        return ReconcileAction.NOTHING
+    if resource.is_copy:
+        return ReconcileAction.REJECT_COPY
+    return ReconcileAction.CLAIM if resource.age_seconds(now) < START_DEADLINE_SECONDS else ReconcileAction.REJECT_OLD

@@ -9,16 +9,16 @@ from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.kubernetes import Json
 from raftchaos.model.documents import API_VERSION
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.scenarios import BUILT_IN
-from raftchaos.model.steps import entries
-from raftchaos.operator.bounds import Bounds
-from raftchaos.operator.examining import check_bounds
-from raftchaos.operator.kubernetes import ApiServer
+from raftchaos.model.scenarios import BUILT_IN_SCENARIOS
+from raftchaos.model.steps import iter_spec_entries
+from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.examining import check_policy
+from raftchaos.operator.kubernetes import ApiServerClient
 
-_NONE: Final = 404
+_HTTP_NOT_FOUND: Final = 404
 
 
-def document(kind: str, manifest: Mapping[str, Any]) -> Json:
+def to_document(kind: str, manifest: Mapping[str, Any]) -> Json:
     """Convert a resource to a document, without the metadata that Kubernetes adds."""
     metadata = manifest["metadata"]
     # With `generateName`, a resource has no name until it is stored.
@@ -31,7 +31,7 @@ def document(kind: str, manifest: Mapping[str, Any]) -> Json:
     }
 
 
-def why_refused(error: RaftchaosError) -> str:
+def format_refusal(error: RaftchaosError) -> str:
     """Return the reason for a refusal as one line, followed by the error's hint if it has a specific one."""
     parts = [line.strip() for line in error.message.splitlines()]
     if error.hint and error.has_specific_hint:
@@ -39,40 +39,42 @@ def why_refused(error: RaftchaosError) -> str:
     return "; ".join(parts)
 
 
-async def submission(server: ApiServer, manifest: Mapping[str, Any], policy: Bounds) -> tuple[Json, list[Json]]:
+async def prepare_submission(
+    server: ApiServerClient, manifest: Mapping[str, Any], policy: OperatorPolicy
+) -> tuple[Json, list[Json]]:
     """Return an experiment's document with the policy's limits applied, and the scenarios that it names.
 
     Raises:
         InvalidDocument: The experiment violates the policy.
         ApiServerFailed: The scenarios could not be fetched.
     """
-    spec = policy.within(manifest["spec"])
+    spec = policy.apply_limits(manifest["spec"])
     name = manifest["metadata"]["name"]
     namespace = manifest["metadata"]["namespace"]
-    await check_bounds(namespace, policy, spec, namespace, name)
-    return document("ChaosOrchestration", {**manifest, "spec": spec}), await scenarios_of(server, manifest)
+    await check_policy(namespace, policy, spec, namespace, name)
+    return to_document("ChaosOrchestration", {**manifest, "spec": spec}), await fetch_scenarios(server, manifest)
 
 
-def named_in(spec: Any) -> set[str]:
+def scenario_names(spec: Any) -> set[str]:
     """Return the names of the scenarios that the steps of a spec refer to, excluding fault types."""
-    references = {step.get("scenario") for _, step in entries(spec, "steps")}
+    references = {step.get("scenario") for _, step in iter_spec_entries(spec, "steps")}
     return {name for name in references if isinstance(name, str)} - set(FAULTS)
 
 
-async def scenarios_of(server: ApiServer, manifest: Mapping[str, Any]) -> list[Json]:
+async def fetch_scenarios(server: ApiServerClient, manifest: Mapping[str, Any]) -> list[Json]:
     """Fetch the scenarios that an experiment names from its namespace. Raises ApiServerFailed."""
-    names = named_in(manifest["spec"])
+    names = scenario_names(manifest["spec"])
     if not names:
         return []
     try:
         listing = await server.list("chaosscenarios", manifest["metadata"]["namespace"])
     except ApiServerFailed as error:
-        if error.status != _NONE:
+        if error.status != _HTTP_NOT_FOUND:
             raise
-        if names <= set(BUILT_IN):
+        if names <= set(BUILT_IN_SCENARIOS):
             return []
         message = (
             f"found no definition of ChaosScenario in Kubernetes, so {', '.join(sorted(names))} cannot be looked up"
         )
         raise ApiServerFailed(message) from error
-    return [document("ChaosScenario", item) for item in listing["items"] if item["metadata"]["name"] in names]
+    return [to_document("ChaosScenario", item) for item in listing["items"] if item["metadata"]["name"] in names]

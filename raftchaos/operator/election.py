@@ -14,76 +14,80 @@ from typing import Any, Final
 
 from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed
-from raftchaos.operator.kubernetes import ApiServer
-from raftchaos.operator.troubles import Troubles
+from raftchaos.operator.kubernetes import ApiServerClient
+from raftchaos.operator.troubles import DeduplicatingErrorLog
 
-LEASE: Final = 15.0
+LEASE_SECONDS: Final = 15.0
 """The time after its last renewal for which a leader is not replaced."""
-_PAUSE: Final = 4.0
-_RELEASE: Final = 2.0
-_CHANGED: Final = 409
-_NONE: Final = (403, 404)
+_RENEW_INTERVAL_SECONDS: Final = 4.0
+_RELEASE_TIMEOUT_SECONDS: Final = 2.0
+_HTTP_CONFLICT: Final = 409
+_NO_LEASE_STATUSES: Final = (403, 404)
 
 log = logging.getLogger(__name__)
 
 
-class Election:
+class LeaderElection:
     """Acquires and renews the Lease `raftchaos-operator` in a namespace."""
 
-    def __init__(self, server: ApiServer, clock: Clock, namespace: str, identity: str, error_log: Troubles) -> None:
+    def __init__(
+        self, server: ApiServerClient, clock: Clock, namespace: str, identity: str, error_log: DeduplicatingErrorLog
+    ) -> None:
         """Create a candidate. An operator that restarts with the same `identity` regains its Lease immediately."""
         self._path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/raftchaos-operator"
         self._server = server
         self._clock = clock
-        self._name = identity
-        self._troubles = error_log
-        self._until = 0.0
-        self._seen = ""
-        self._since = 0.0
+        self._identity = identity
+        self._error_log = error_log
+        self._leads_until = 0.0
+        self._observed_version = ""
+        self._observed_at = 0.0
         """The time at which `_observed_version` was first seen. The clocks of other operators are not trusted."""
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Return whether this operator is the active one."""
-        return self._clock.boot() < self._until
+        return self._clock.boot() < self._leads_until
 
     async def run(self) -> None:
         """Take part in the election until canceled. Then release the Lease, so that a successor need not wait."""
         try:
             while True:
-                was_leader = self.leads()
-                await self._look()
-                if self.leads() is not was_leader:
-                    log.info("%s", "this operator is the leader" if self.leads() else "another operator is the leader")
-                await asyncio.sleep(_PAUSE)
+                was_leader = self.is_leader()
+                await self._acquire_or_renew()
+                if self.is_leader() is not was_leader:
+                    log.info(
+                        "%s", "this operator is the leader" if self.is_leader() else "another operator is the leader"
+                    )
+                await asyncio.sleep(_RENEW_INTERVAL_SECONDS)
         finally:
-            if self.leads():
+            if self.is_leader():
                 with suppress(ApiServerFailed, TimeoutError):
-                    async with asyncio.timeout(_RELEASE):
-                        await self._write(await self._server.get(self._path), "")
+                    async with asyncio.timeout(_RELEASE_TIMEOUT_SECONDS):
+                        await self._write_holder(await self._server.get(self._path), "")
 
-    async def _look(self) -> None:
+    async def _acquire_or_renew(self) -> None:
         now = self._clock.boot()
         try:
             lease = await self._server.get(self._path)
-            if lease["metadata"]["resourceVersion"] != self._seen:
-                self._seen = lease["metadata"]["resourceVersion"]
-                self._since = now
+            if lease["metadata"]["resourceVersion"] != self._observed_version:
+                self._observed_version = lease["metadata"]["resourceVersion"]
+                self._observed_at = now
             holder = (lease.get("spec") or {}).get("holderIdentity")
-            if holder in (None, "", self._name) or now - self._since >= LEASE:
-                await self._write(lease, self._name)
-                self._until = now + LEASE
+            if holder in (None, "", self._identity) or now - self._observed_at >= LEASE_SECONDS:
+                await self._write_holder(lease, self._identity)
+                self._leads_until = now + LEASE_SECONDS
             else:
-                self._until = 0.0
-            self._troubles.tell(self._path, "")
+                self._leads_until = 0.0
+            self._error_log.report(self._path, "")
         except ApiServerFailed as error:
-            if error.status == _CHANGED:
-                self._until = 0.0
+            if error.status == _HTTP_CONFLICT:
+                self._leads_until = 0.0
                 return
-            self._troubles.tell(self._path, f"leader election among operators failed: {error}")
-            if error.status in _NONE:
-                self._until = now + LEASE
+            self._error_log.report(self._path, f"leader election among operators failed: {error}")
+            if error.status in _NO_LEASE_STATUSES:
+                self._leads_until = now + LEASE_SECONDS
 
-    async def _write(self, lease: dict[str, Any], holder: str) -> None:
+    async def _write_holder(self, lease: dict[str, Any], holder: str) -> None:
         now = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
-        spec = {"holderIdentity": holder, "leaseDurationSeconds": int(LEASE), "renewTime": now}
-        await self._server.change(self._path, lease, {"spec": spec})
+        spec = {"holderIdentity": holder, "leaseDurationSeconds": int(LEASE_SECONDS), "renewTime": now}
+        await self._server.merge_patch(self._path, lease, {"spec": spec})

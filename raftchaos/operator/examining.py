@@ -11,28 +11,28 @@ from typing import Any, Final
 
 import msgspec
 
-from raftchaos.http_server.reading import Reader
+from raftchaos.http_server.reading import ValidatorPool
 from raftchaos.model.loading import check_size, parse_submission
 from raftchaos.model.problems import Origin, Problems
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.operator.bounds import Bounds, Spec, risks
+from raftchaos.operator.bounds import OperatorPolicy, Spec, risk_warnings
 from raftchaos.records.record import Record
 
-_ALL: Final = ""
+_ALL_NAMESPACES: Final = ""
 """The API server's notation for all namespaces. Faults on nodes need it, because a node has no namespace."""
-_READER: Final = Reader()
+_VALIDATOR_POOL: Final = ValidatorPool()
 
 
-class Examined(Record, frozen=True):
+class ExperimentAnalysis(Record, frozen=True):
     """The scope and the risks of an experiment."""
 
-    spaces: tuple[str, ...]
+    namespaces: tuple[str, ...]
     """The namespaces that the experiment affects."""
     risks: tuple[str, ...]
     """Warnings about risks that the author may have overlooked."""
 
 
-async def check_bounds(caller: str, policy: Bounds, spec: Spec, namespace: str, name: str) -> None:
+async def check_policy(caller: str, policy: OperatorPolicy, spec: Spec, namespace: str, name: str) -> None:
     """Check a spec against the operator's policy.
 
     Args:
@@ -41,36 +41,38 @@ async def check_bounds(caller: str, policy: Bounds, spec: Spec, namespace: str, 
     Raises:
         InvalidDocument: The spec violates the policy. The errors of the validator pool are passed on too.
     """
-    await _READER.read(caller, type(None), bounded, policy, spec, namespace, name)
+    await _VALIDATOR_POOL.run_in_worker(caller, type(None), check_policy_in_worker, policy, spec, namespace, name)
 
 
-async def examine(caller: str, document: object, name: str, scenarios: Sequence[object]) -> Examined:
+async def analyze_experiment(
+    caller: str, document: object, name: str, scenarios: Sequence[object]
+) -> ExperimentAnalysis:
     """Validate an experiment with its scenarios, and return its analysis. Raises as `check_policy` does."""
-    return await _READER.read(caller, Examined, examined, document, name, scenarios)
+    return await _VALIDATOR_POOL.run_in_worker(caller, ExperimentAnalysis, analyze_in_worker, document, name, scenarios)
 
 
 async def check_scenario(caller: str, document: object, name: str) -> None:
     """Validate a scenario. Raises as `check_policy` does."""
-    await _READER.scenario(caller, name, document)
+    await _VALIDATOR_POOL.validate_scenario(caller, name, document)
 
 
 # ---- Functions that run in a worker process
 
 
-def bounded(policy: Mapping[str, Any], spec: Spec, namespace: str, name: str) -> None:
+def check_policy_in_worker(policy: Mapping[str, Any], spec: Spec, namespace: str, name: str) -> None:
     """Do the work of `check_policy`. The policy arrives as plain data."""
     check_size(len(msgspec.json.encode(spec)), name)
     problems = Problems()
-    msgspec.convert(policy, Bounds).check(spec, namespace, Origin(name), problems)
+    msgspec.convert(policy, OperatorPolicy).check(spec, namespace, Origin(name), problems)
     problems.raise_if_any()
 
 
-def examined(document: object, name: str, scenarios: Sequence[object]) -> Examined:
+def analyze_in_worker(document: object, name: str, scenarios: Sequence[object]) -> ExperimentAnalysis:
     """Do the work of `analyze_experiment`."""
     check_size(len(msgspec.json.encode([document, scenarios])), name)
     experiment = parse_submission(document, name, scenarios)
-    return Examined(_spaces(experiment), tuple(risks(experiment)))
+    return ExperimentAnalysis(_affected_namespaces(experiment), tuple(risk_warnings(experiment)))
 
 
-def _spaces(experiment: ResolvedOrchestration) -> tuple[str, ...]:
-    return tuple(sorted({rule.namespace for step in experiment.steps for rule in step.pod_rules} or {_ALL}))
+def _affected_namespaces(experiment: ResolvedOrchestration) -> tuple[str, ...]:
+    return tuple(sorted({rule.namespace for step in experiment.steps for rule in step.pod_rules} or {_ALL_NAMESPACES}))

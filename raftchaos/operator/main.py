@@ -13,21 +13,21 @@ from typing import Final
 
 from raftchaos.client import Client
 from raftchaos.clock import SystemClock
-from raftchaos.kubernetes import SERVICE_ACCOUNT, server_of_pod
-from raftchaos.operator.admission import Admission
-from raftchaos.operator.bounds import Bounds
-from raftchaos.operator.election import Election
-from raftchaos.operator.examining import check_bounds
-from raftchaos.operator.kubernetes import ApiServer
+from raftchaos.kubernetes import SERVICE_ACCOUNT, in_cluster_url
+from raftchaos.operator.admission import AdmissionWebhook
+from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.election import LeaderElection
+from raftchaos.operator.examining import check_policy
+from raftchaos.operator.kubernetes import ApiServerClient
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.operator import Operator
-from raftchaos.operator.port import serving
-from raftchaos.operator.registration import Registration
-from raftchaos.operator.rights import Rights
-from raftchaos.operator.troubles import Troubles
-from raftchaos.operator.watching import Experiments
+from raftchaos.operator.operator import ExperimentController
+from raftchaos.operator.port import serve_https
+from raftchaos.operator.registration import WebhookRegistrar
+from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.troubles import DeduplicatingErrorLog
+from raftchaos.operator.watching import ExperimentInformer
 
-_NAMESPACE: Final = "namespace"
+_NAMESPACE_FILE: Final = "namespace"
 """The file in a service account's directory that holds the pod's namespace."""
 
 log = logging.getLogger(__name__)
@@ -47,7 +47,7 @@ class OperatorSettings:
     """The HOST:PORT for the webhook, health checks and metrics. If it is empty, they are not served."""
     certificate: Path | None = None
     """The directory of the server's certificate. If it is None, the operator generates and registers one."""
-    bounds: Bounds = field(default_factory=Bounds)
+    policy: OperatorPolicy = field(default_factory=OperatorPolicy)
 
 
 async def run_operator(settings: OperatorSettings, client: Client) -> None:
@@ -58,40 +58,42 @@ async def run_operator(settings: OperatorSettings, client: Client) -> None:
         asyncio.get_running_loop().add_signal_handler(signal_number, main_task.cancel)
     try:
         async with (
-            ApiServer(settings.url or server_of_pod(), settings.account) as server,
+            ApiServerClient(settings.url or in_cluster_url(), settings.account) as server,
             AsyncExitStack() as exit_stack,
         ):
-            await _run(settings, server, client, exit_stack)
+            await _run_components(settings, server, client, exit_stack)
     except asyncio.CancelledError:
         log.info("ended; experiments continue")
 
 
-async def _run(settings: OperatorSettings, server: ApiServer, client: Client, exit_stack: AsyncExitStack) -> None:
+async def _run_components(
+    settings: OperatorSettings, server: ApiServerClient, client: Client, exit_stack: AsyncExitStack
+) -> None:
     clock = SystemClock()
-    error_log = Troubles()
+    error_log = DeduplicatingErrorLog()
     metrics = OperatorMetrics()
-    informer = Experiments(server, settings.namespaces, error_log, metrics.told)
-    coroutines = [informer.follow()]
-    is_leader = _always
-    if (settings.account / _NAMESPACE).exists():
-        namespace = (settings.account / _NAMESPACE).read_text().strip()
-        election = Election(server, clock, namespace, socket.gethostname(), error_log)
-        is_leader = election.leads
+    informer = ExperimentInformer(server, settings.namespaces, error_log, metrics.record_watch_event)
+    coroutines = [informer.run()]
+    is_leader = _always_leader
+    if (settings.account / _NAMESPACE_FILE).exists():
+        namespace = (settings.account / _NAMESPACE_FILE).read_text().strip()
+        election = LeaderElection(server, clock, namespace, socket.gethostname(), error_log)
+        is_leader = election.is_leader
         coroutines.append(election.run())
-    metrics.show(lambda: informer.all, is_leader)
-    authorizer = Rights(server, settings.bounds.protected)
+    metrics.register_gauges(lambda: informer.resources, is_leader)
+    authorizer = ExperimentAuthorizer(server, settings.policy.protected)
     if settings.listen:
-        registrar = Registration(server, clock, error_log, settings.certificate)
-        await registrar.look()
-        authorizer = Rights(server, settings.bounds.protected, lambda: registrar.key)
-        admission = Admission(server, settings.bounds, authorizer, clock)
+        registrar = WebhookRegistrar(server, clock, error_log, settings.certificate)
+        await registrar.refresh()
+        authorizer = ExperimentAuthorizer(server, settings.policy.protected, lambda: registrar.key)
+        admission = AdmissionWebhook(server, settings.policy, authorizer, clock)
         # The first validation takes seconds, so an empty one runs before any user has to wait for it.
-        await check_bounds("", settings.bounds, {}, "", "")
-        http_server = serving(settings.listen, registrar, admission, metrics, informer.complete)
+        await check_policy("", settings.policy, {}, "", "")
+        http_server = serve_https(settings.listen, registrar, admission, metrics, informer.has_synced)
         await exit_stack.enter_async_context(http_server)
         coroutines.append(registrar.run())
-    operator = Operator(
-        server, client, clock, informer, metrics, is_leader=is_leader, policy=settings.bounds, authorizer=authorizer
+    operator = ExperimentController(
+        server, client, clock, informer, metrics, is_leader=is_leader, policy=settings.policy, authorizer=authorizer
     )
     coroutines.append(operator.run())
     async with asyncio.TaskGroup() as group:
@@ -99,5 +101,5 @@ async def _run(settings: OperatorSettings, server: ApiServer, client: Client, ex
             group.create_task(coroutine)
 
 
-def _always() -> bool:
+def _always_leader() -> bool:
     return True

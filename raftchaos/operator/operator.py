@@ -31,37 +31,52 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.statuses import FINAL, TaskStatus, Verdict
-from raftchaos.operator.bounds import Bounds
-from raftchaos.operator.deciding import FINALIZER, PAUSED, START_WITHIN, TRACE, Action, Resource, next_action
-from raftchaos.operator.documents import document, submission, why_refused
-from raftchaos.operator.kubernetes import ApiServer
+from raftchaos.model.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
+from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.deciding import (
+    FINALIZER,
+    PAUSED_ANNOTATION,
+    START_DEADLINE_SECONDS,
+    TASK_ANNOTATION,
+    ExperimentResource,
+    ReconcileAction,
+    next_action,
+)
+from raftchaos.operator.documents import format_refusal, prepare_submission, to_document
+from raftchaos.operator.kubernetes import ApiServerClient
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.rights import Rights
-from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, Schedules
-from raftchaos.operator.status import Phase, Status, written
-from raftchaos.operator.troubles import Troubles
-from raftchaos.operator.watching import Experiments
+from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, ScheduleReconciler
+from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
+from raftchaos.operator.troubles import DeduplicatingErrorLog
+from raftchaos.operator.watching import ExperimentInformer
 
-_LOOK: Final = 1.0  # The loop polls only while some resource needs an action.
-_AFTER_FAILURE: Final = 3.0
-_AT_ONCE: Final = 16
-_CHANGED: Final = 409
-_GONE: Final = 404
+_POLL_INTERVAL_SECONDS: Final = 1.0  # The loop polls only while some resource needs an action.
+_RETRY_DELAY_SECONDS: Final = 3.0
+_MAX_CONCURRENT_RECONCILIATIONS: Final = 16
+_HTTP_CONFLICT: Final = 409
+_HTTP_NOT_FOUND: Final = 404
 
-_NO_CLUSTER: Final = frozenset({Action.REJECT_COPY, Action.REJECT_OLD, Action.RELEASE})
+_OFFLINE_ACTIONS: Final = frozenset({ReconcileAction.REJECT_COPY, ReconcileAction.REJECT_OLD, ReconcileAction.RELEASE})
 """The actions that do not need the cluster."""
-_BAD: Final = frozenset(
-    {Phase.REFUSED, Phase.NOT_STARTED, Phase.LOST, Phase.FAILED, Phase.ABORTED, Phase.REVERT_FAILED}
+_WARNING_PHASES: Final = frozenset(
+    {
+        ResourcePhase.REFUSED,
+        ResourcePhase.NOT_STARTED,
+        ResourcePhase.LOST,
+        ResourcePhase.FAILED,
+        ResourcePhase.ABORTED,
+        ResourcePhase.REVERT_FAILED,
+    }
 )
 
-_PASSING: Final = (Unreachable, NoQuorum, OutcomeUnknown, Busy)
-_NO_ANSWER: Final = "no cluster with a quorum responds"
+_TRANSIENT_ERRORS: Final = (Unreachable, NoQuorum, OutcomeUnknown, Busy)
+_NO_QUORUM_MESSAGE: Final = "no cluster with a quorum responds"
 
 log = logging.getLogger(__name__)
 
 
-class Operator:
+class ExperimentController:
     """Submits experiments from Kubernetes to the cluster, and mirrors their progress back into their status.
 
     It acts only while `is_leader` returns true.
@@ -69,68 +84,70 @@ class Operator:
 
     def __init__(
         self,
-        server: ApiServer,
+        server: ApiServerClient,
         client: Client,
         clock: Clock,
-        informer: Experiments,
+        informer: ExperimentInformer,
         metrics: OperatorMetrics,
         *,
         is_leader: Callable[[], bool] = lambda: True,
-        policy: Bounds | None = None,
-        authorizer: Rights | None = None,
+        policy: OperatorPolicy | None = None,
+        authorizer: ExperimentAuthorizer | None = None,
     ) -> None:
         self._server = server
         self._client = client
         self._clock = clock
-        self._experiments = informer
+        self._informer = informer
         self._metrics = metrics
-        self._leads = is_leader
-        self._bounds = policy or Bounds()
-        self._rights = authorizer or Rights(server, self._bounds.protected)
-        self._schedules = Schedules(server, client, self._bounds, self._rights)
-        self._left_until: dict[tuple[str, str], float] = {}
+        self._is_leader = is_leader
+        self._policy = policy or OperatorPolicy()
+        self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected)
+        self._schedules = ScheduleReconciler(server, client, self._policy, self._authorizer)
+        self._deferred_until: dict[tuple[str, str], float] = {}
         """The time until which a resource is skipped, by its version. Any change to the resource thus ends the delay.
         """
-        self._troubles = Troubles()
-        self._trouble_of = Troubles()
-        self._silence = ""
+        self._cluster_errors = DeduplicatingErrorLog()
+        self._resource_errors = DeduplicatingErrorLog()
+        self._outage_message = ""
         """The reason why the cluster is unavailable."""
-        self._gate = asyncio.Semaphore(_AT_ONCE)
+        self._concurrency_limit = asyncio.Semaphore(_MAX_CONCURRENT_RECONCILIATIONS)
 
     async def run(self) -> None:
         """Reconcile the resources until this task is canceled."""
         while True:
-            self._experiments.changed.clear()
-            if not self._leads() or await self._look():
-                await asyncio.sleep(_LOOK)
+            self._informer.changed.clear()
+            if not self._is_leader() or await self._reconcile_all():
+                await asyncio.sleep(_POLL_INTERVAL_SECONDS)
             else:
-                await self._experiments.changed.wait()
+                await self._informer.changed.wait()
 
-    async def _look(self) -> bool:
+    async def _reconcile_all(self) -> bool:
         """Perform the next action of every resource that is not deferred. Return whether any resource needs one."""
         now = self._clock.wall()
-        resources = self._experiments.all
+        resources = self._informer.resources
         pending = [
-            (resource, action) for resource in resources if (action := next_action(resource, now)) is not Action.NOTHING
+            (resource, action)
+            for resource in resources
+            if (action := next_action(resource, now)) is not ReconcileAction.NOTHING
         ]
-        self._trouble_of.keep({resource.uid for resource in resources})
-        self._left_until = {version: until for version, until in self._left_until.items() if until > now}
-        ready = [(resource, action) for resource, action in pending if resource.version not in self._left_until]
+        self._resource_errors.retain_only({resource.uid for resource in resources})
+        self._deferred_until = {version: until for version, until in self._deferred_until.items() if until > now}
+        ready = [(resource, action) for resource, action in pending if resource.version not in self._deferred_until]
         tasks: Mapping[str, TaskRow] | None = None
-        if any(action not in _NO_CLUSTER for _, action in ready):
+        if any(action not in _OFFLINE_ACTIONS for _, action in ready):
             try:
-                tasks = await self._unfinished()
-                self._troubles.tell("cluster", "")
+                tasks = await self._list_unfinished_tasks()
+                self._cluster_errors.report("cluster", "")
             except RaftchaosError as error:
-                self._troubles.tell("cluster", str(error))
-                self._metrics.failed(error.spec.code)
-                self._silence = _NO_ANSWER if isinstance(error, _PASSING) else str(error)
+                self._cluster_errors.report("cluster", str(error))
+                self._metrics.record_error(error.spec.code)
+                self._outage_message = _NO_QUORUM_MESSAGE if isinstance(error, _TRANSIENT_ERRORS) else str(error)
         async with asyncio.TaskGroup() as group:
             for resource, action in ready:
-                group.create_task(self._attempt(resource, action, tasks))
+                group.create_task(self._reconcile(resource, action, tasks))
         return bool(pending)
 
-    async def _unfinished(self) -> dict[str, TaskRow]:
+    async def _list_unfinished_tasks(self) -> dict[str, TaskRow]:
         """Return all unfinished tasks by ID.
 
         Raises:
@@ -140,129 +157,141 @@ class Operator:
         tasks: dict[str, TaskRow] = {}
         cursor = ""
         while True:
-            page = await self._client.tasks(limit=limits.PAGE, after=cursor)
-            unfinished_in_page = {row.id: row for row in page.tasks if row.status not in FINAL}
+            page = await self._client.tasks(limit=limits.MAX_PAGE_SIZE, after=cursor)
+            unfinished_in_page = {row.id: row for row in page.tasks if row.status not in FINAL_TASK_STATUSES}
             tasks |= unfinished_in_page
             cursor = page.next
             if not cursor or len(unfinished_in_page) < len(page.tasks):
                 return tasks
 
-    async def _attempt(self, resource: Resource, action: Action, tasks: Mapping[str, TaskRow] | None) -> None:
+    async def _reconcile(
+        self, resource: ExperimentResource, action: ReconcileAction, tasks: Mapping[str, TaskRow] | None
+    ) -> None:
         """Perform one action, and defer the resource if it fails. `tasks` is None if the cluster is unavailable."""
-        async with self._gate:
+        async with self._concurrency_limit:
             started_at = self._clock.boot()
             try:
-                if action in _NO_CLUSTER:
-                    await self._without_cluster(resource, action)
+                if action in _OFFLINE_ACTIONS:
+                    await self._perform_offline_action(resource, action)
                 elif tasks is None:
-                    await self._wait(resource)
-                elif action is Action.KEEP:
-                    await self._keep(resource)
-                elif action is Action.DROP:
-                    if await self._schedules.drop(resource, tasks):
-                        await self._release(resource)
+                    await self._report_outage(resource)
+                elif action is ReconcileAction.KEEP:
+                    await self._sync_schedule(resource)
+                elif action is ReconcileAction.DROP:
+                    if await self._schedules.delete(resource, tasks):
+                        await self._remove_finalizer(resource)
                 else:
-                    await self._with_cluster(resource, action, tasks.get(resource.task))
-                self._trouble_of.tell(resource.uid, "")
+                    await self._perform_task_action(resource, action, tasks.get(resource.task_id))
+                self._resource_errors.report(resource.uid, "")
             except RaftchaosError as error:
-                if isinstance(error, ApiServerFailed) and error.status in (_CHANGED, _GONE):
+                if isinstance(error, ApiServerFailed) and error.status in (_HTTP_CONFLICT, _HTTP_NOT_FOUND):
                     return  # The resource was changed or deleted meanwhile, which the watch will report.
-                self._metrics.failed(error.spec.code)
-                if self._trouble_of.tell(resource.uid, f"{resource.label}: {error}"):
-                    await self._say(resource, "Retrying", str(error), warning=True)
-                self._left_until[resource.version] = self._clock.wall() + _AFTER_FAILURE
+                self._metrics.record_error(error.spec.code)
+                if self._resource_errors.report(resource.uid, f"{resource.display_name}: {error}"):
+                    await self._emit_event(resource, "Retrying", str(error), warning=True)
+                self._deferred_until[resource.version] = self._clock.wall() + _RETRY_DELAY_SECONDS
             finally:
-                self._metrics.tried(self._clock.boot() - started_at)
+                self._metrics.record_reconciliation(self._clock.boot() - started_at)
 
-    async def _without_cluster(self, resource: Resource, action: Action) -> None:
-        if action is Action.RELEASE:
-            await self._release(resource)
-        elif action is Action.REJECT_COPY:
-            annotation = f"the annotation {TRACE} of one that ran before"
-            await self._not_started(resource, f"it has {annotation}, as from a backup; to run it, create it without")
+    async def _perform_offline_action(self, resource: ExperimentResource, action: ReconcileAction) -> None:
+        if action is ReconcileAction.RELEASE:
+            await self._remove_finalizer(resource)
+        elif action is ReconcileAction.REJECT_COPY:
+            annotation = f"the annotation {TASK_ANNOTATION} of one that ran before"
+            await self._mark_not_started(
+                resource, f"it has {annotation}, as from a backup; to run it, create it without"
+            )
         else:
-            await self._not_started(
-                resource, f"it was found more than {START_WITHIN / 60:g} minutes after it was created"
+            await self._mark_not_started(
+                resource, f"it was found more than {START_DEADLINE_SECONDS / 60:g} minutes after it was created"
             )
 
-    async def _wait(self, resource: Resource) -> None:
+    async def _report_outage(self, resource: ExperimentResource) -> None:
         """Report in the status that the cluster is down. No finalizer is added, so new resources stay deletable."""
         status = resource.status
-        phase = status.phase or Phase.WAITING
-        message = self._silence
+        phase = status.phase or ResourcePhase.WAITING
+        message = self._outage_message
         if resource.metadata.get("deletionTimestamp"):
             patch_command = (
                 f"kubectl -n {resource.metadata['namespace']} patch chaos {resource.metadata['name']} --type=merge -p"
             )
             message += f"""; if its peers are gone for good: {patch_command} '{{"metadata":{{"finalizers":null}}}}'"""
         if (phase, message) != (status.phase, status.message):
-            await self._write(resource, status.changed(self._clock.wall(), phase=phase, message=message))
+            await self._write_status(resource, status.updated(self._clock.wall(), phase=phase, message=message))
 
-    async def _with_cluster(self, resource: Resource, action: Action, task: TaskRow | None) -> None:
+    async def _perform_task_action(
+        self, resource: ExperimentResource, action: ReconcileAction, task: TaskRow | None
+    ) -> None:
         # The resource is new, or `kubectl replace` has reset it.
-        if action is not Action.WITHDRAW and not resource.held:
-            metadata = {"finalizers": sorted({*resource.finalizers, FINALIZER}), "annotations": {TRACE: resource.task}}
-            resource = await self._patched(resource, {"metadata": metadata})
-        if action is Action.CLAIM:
-            await self._submit(await self._begin(resource))
-        elif action is Action.SUBMIT:
+        if action is not ReconcileAction.WITHDRAW and not resource.is_claimed:
+            metadata = {
+                "finalizers": sorted({*resource.finalizers, FINALIZER}),
+                "annotations": {TASK_ANNOTATION: resource.task_id},
+            }
+            resource = await self._patch(resource, {"metadata": metadata})
+        if action is ReconcileAction.CLAIM:
+            await self._submit(await self._record_task_id(resource))
+        elif action is ReconcileAction.SUBMIT:
             await self._submit(resource)
-        elif action is Action.WITHDRAW:
+        elif action is ReconcileAction.WITHDRAW:
             await self._withdraw(resource, task)
         else:
-            await self._mirror(resource, task, past_deadline=action is Action.GIVE_UP)
+            await self._mirror_task(resource, task, past_deadline=action is ReconcileAction.GIVE_UP)
 
-    async def _keep(self, resource: Resource) -> None:
+    async def _sync_schedule(self, resource: ExperimentResource) -> None:
         """Update the resource's schedule. The finalizer is added first, so the schedule cannot outlive the resource."""
         if FINALIZER not in resource.finalizers:
-            resource = await self._patched(
+            resource = await self._patch(
                 resource, {"metadata": {"finalizers": sorted({*resource.finalizers, FINALIZER})}}
             )
         now = self._clock.wall()
-        status = await self._schedules.keep(resource, now)
+        status = await self._schedules.sync(resource, now)
         old_status = resource.status
         if status != old_status:
-            resource = await self._write(resource, status)
+            resource = await self._write_status(resource, status)
         if status.verdict and (status.task_id, status.verdict) != (old_status.task_id, old_status.verdict):
             has_failed = status.verdict is Verdict.FAILED
-            await self._say(
+            await self._emit_event(
                 resource, status.verdict.capitalize(), f"task {status.task_id}: {status.verdict}", warning=has_failed
             )
-        self._left_until[resource.version] = now + SCHEDULE_POLL_SECONDS
+        self._deferred_until[resource.version] = now + SCHEDULE_POLL_SECONDS
 
-    async def _begin(self, resource: Resource) -> Resource:
+    async def _record_task_id(self, resource: ExperimentResource) -> ExperimentResource:
         """Write the task ID to the status. This must follow the finalizer and precede the submission."""
         generation = resource.metadata["generation"]
-        return await self._write(
-            resource, Status(phase=Phase.SUBMITTING, task_id=resource.task, observed_generation=generation)
+        return await self._write_status(
+            resource,
+            ResourceStatus(phase=ResourcePhase.SUBMITTING, task_id=resource.task_id, observed_generation=generation),
         )
 
-    async def _submit(self, resource: Resource) -> None:
+    async def _submit(self, resource: ExperimentResource) -> None:
         """Submit the experiment under the resource's task ID. The cluster never accepts the same ID twice."""
         try:
-            experiment, scenarios = await submission(self._server, resource.data, self._bounds)
-            impersonation = await self._rights.begin(resource.data, experiment, scenarios)
+            experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
+            impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
             task: TaskRow | None = await self._client.submit(
-                experiment, scenarios=scenarios, task_id=resource.task, mandate=impersonation
+                experiment, scenarios=scenarios, task_id=resource.task_id, mandate=impersonation
             )
         except Conflict:  # It was accepted before its scenarios changed, or it ended long ago.
             task = None
         except (InvalidDocument, Refused, UsageError) as error:
             now = self._clock.wall()
             is_frozen = isinstance(error, Refused) and await self._is_frozen(now)
-            phase = Phase.SUBMITTING if is_frozen else Phase.REFUSED
-            status = resource.status.changed(now, phase=phase, message=why_refused(error))
+            phase = ResourcePhase.SUBMITTING if is_frozen else ResourcePhase.REFUSED
+            status = resource.status.updated(now, phase=phase, message=format_refusal(error))
             if status != resource.status:
-                resource = await self._write(resource, status)
-            self._left_until[resource.version] = now + _AFTER_FAILURE
+                resource = await self._write_status(resource, status)
+            self._deferred_until[resource.version] = now + _RETRY_DELAY_SECONDS
             return
-        await self._mirror(resource, task)
+        await self._mirror_task(resource, task)
 
     async def _is_frozen(self, now: float) -> bool:
         """Return whether a freeze forbids experiments now. A resource waits for its end until the start deadline."""
         return any(freeze.from_ms <= now * 1000 < freeze.to_ms for freeze in await self._client.freezes())
 
-    async def _mirror(self, resource: Resource, task: TaskRow | None, *, past_deadline: bool = False) -> None:
+    async def _mirror_task(
+        self, resource: ExperimentResource, task: TaskRow | None, *, past_deadline: bool = False
+    ) -> None:
         """Copy the state of the resource's task into its status.
 
         Args:
@@ -271,41 +300,45 @@ class Operator:
         """
         now = self._clock.wall()
         try:
-            task = task or await self._client.task(resource.task, strong=True)
+            task = task or await self._client.task(resource.task_id, strong=True)
         except NotFound:
             if not past_deadline:
                 message = "the cluster does not know its task: it ended long ago, or the cluster was created anew"
-                await self._write(resource, resource.status.changed(now, phase=Phase.LOST, message=message))
-            elif await self._bar(resource):
-                await self._not_started(resource, f"no cluster accepted it within {START_WITHIN / 60:g} minutes")
+                await self._write_status(
+                    resource, resource.status.updated(now, phase=ResourcePhase.LOST, message=message)
+                )
+            elif await self._consume_task_id(resource):
+                await self._mark_not_started(
+                    resource, f"no cluster accepted it within {START_DEADLINE_SECONDS / 60:g} minutes"
+                )
             return
-        status = resource.status.mirroring(await self._paused(resource, task), now)
+        status = resource.status.with_task_state(await self._apply_pause_annotation(resource, task), now)
         if status != resource.status:
-            await self._write(resource, status)
+            await self._write_status(resource, status)
 
-    async def _paused(self, resource: Resource, task: TaskRow) -> TaskRow:
+    async def _apply_pause_annotation(self, resource: ExperimentResource, task: TaskRow) -> TaskRow:
         """Pause or resume the task if the annotation asks for it, and return the task's new state."""
-        annotation = resource.metadata.get("annotations", {}).get(PAUSED)
+        annotation = resource.metadata.get("annotations", {}).get(PAUSED_ANNOTATION)
         if annotation == "true" and task.status in (TaskStatus.PENDING, TaskStatus.RUNNING):
             return await self._client.pause(task.id)
         if annotation == "false" and task.status is TaskStatus.PAUSED:
             return await self._client.resume_task(task.id)
         return task
 
-    async def _withdraw(self, resource: Resource, task: TaskRow | None) -> None:
+    async def _withdraw(self, resource: ExperimentResource, task: TaskRow | None) -> None:
         """Cancel the task of a deleted resource, and remove the finalizer once the task has ended."""
         if task is None or task.final is None:
             try:
-                task = await self._client.cancel(resource.task, reason="its resource in Kubernetes was deleted")
+                task = await self._client.cancel(resource.task_id, reason="its resource in Kubernetes was deleted")
             except NotFound:
-                if await self._bar(resource):
-                    await self._release(resource)
+                if await self._consume_task_id(resource):
+                    await self._remove_finalizer(resource)
                 return
             except Conflict:  # The task ended so long ago that the cluster remembers only its ID.
-                await self._release(resource)
+                await self._remove_finalizer(resource)
                 return
-        if task.status not in FINAL:
-            await self._mirror(resource, task)
+        if task.status not in FINAL_TASK_STATUSES:
+            await self._mirror_task(resource, task)
             return
         revert_failed = task.status is TaskStatus.REVERT_FAILED
         message = (
@@ -313,11 +346,11 @@ class Operator:
             if revert_failed
             else "its faults are reverted"
         )
-        phase = Phase.REVERT_FAILED if revert_failed else Phase.CANCELLED
-        await self._say(resource, phase, f"task {resource.task}: {message}", warning=revert_failed)
-        await self._release(resource)
+        phase = ResourcePhase.REVERT_FAILED if revert_failed else ResourcePhase.CANCELLED
+        await self._emit_event(resource, phase, f"task {resource.task_id}: {message}", warning=revert_failed)
+        await self._remove_finalizer(resource)
 
-    async def _bar(self, resource: Resource) -> bool:
+    async def _consume_task_id(self, resource: ExperimentResource) -> bool:
         """Submit a task that does nothing under the resource's ID, so that a delayed submission is rejected.
 
         Returns:
@@ -328,7 +361,7 @@ class Operator:
         spec = {"description": "withdrawn before it began", "targetNodes": no_targets, "steps": [step]}
         try:
             await self._client.submit(
-                document("ChaosOrchestration", {**resource.data, "spec": spec}), task_id=resource.task
+                to_document("ChaosOrchestration", {**resource.manifest, "spec": spec}), task_id=resource.task_id
             )
         except Conflict:
             return False
@@ -336,35 +369,41 @@ class Operator:
             return True
         return True
 
-    async def _not_started(self, resource: Resource, reason: str) -> None:
+    async def _mark_not_started(self, resource: ExperimentResource, reason: str) -> None:
         message = f"{reason}; `kubectl replace --force -f FILE` starts it anew"
-        await self._write(resource, Status().changed(self._clock.wall(), phase=Phase.NOT_STARTED, message=message))
+        await self._write_status(
+            resource, ResourceStatus().updated(self._clock.wall(), phase=ResourcePhase.NOT_STARTED, message=message)
+        )
 
-    async def _release(self, resource: Resource) -> None:
-        await self._patched(
+    async def _remove_finalizer(self, resource: ExperimentResource) -> None:
+        await self._patch(
             resource, {"metadata": {"finalizers": [name for name in resource.finalizers if name != FINALIZER]}}
         )
 
-    async def _write(self, resource: Resource, status: Status) -> Resource:
+    async def _write_status(self, resource: ExperimentResource, status: ResourceStatus) -> ExperimentResource:
         """Write the status, emit an event if the phase has changed, and return the updated resource."""
-        updated = await self._patched(resource, {"status": to_builtins(status)}, status=True)
+        updated = await self._patch(resource, {"status": to_builtins(status)}, status=True)
         if status.phase is not None and status.phase is not resource.status.phase:
             verdict = f"verdict {status.verdict}" if status.verdict else ""
             message = ": ".join(part for part in (verdict, status.message) if part)
-            await self._say(resource, status.phase, message or f"task {resource.task}", warning=status.phase in _BAD)
+            await self._emit_event(
+                resource, status.phase, message or f"task {resource.task_id}", warning=status.phase in _WARNING_PHASES
+            )
         return updated
 
-    async def _say(self, resource: Resource, reason: str, message: str, *, warning: bool) -> None:
+    async def _emit_event(self, resource: ExperimentResource, reason: str, message: str, *, warning: bool) -> None:
         """Log a message and create a Kubernetes Event. Events are informational, so a failure is only logged."""
-        log.info("%s: %s: %s", resource.label, reason, message)
+        log.info("%s: %s: %s", resource.display_name, reason, message)
         try:
-            now = written(self._clock.wall())
-            await self._server.tell(resource.data, reason, message, warning=warning, now=now)
+            now = format_timestamp(self._clock.wall())
+            await self._server.create_event(resource.manifest, reason, message, warning=warning, now=now)
         except ApiServerFailed as error:
-            log.warning("%s: could not record an event: %s", resource.label, error)
+            log.warning("%s: could not record an event: %s", resource.display_name, error)
 
-    async def _patched(self, resource: Resource, patch: dict[str, Any], *, status: bool = False) -> Resource:
+    async def _patch(
+        self, resource: ExperimentResource, patch: dict[str, Any], *, status: bool = False
+    ) -> ExperimentResource:
         """Patch a resource, and put the updated version into the informer's cache."""
-        updated = Resource(await self._server.patch(resource.data, patch, status=status))
-        self._experiments.put(updated)
+        updated = ExperimentResource(await self._server.patch_experiment(resource.manifest, patch, status=status))
+        self._informer.update(updated)
         return updated

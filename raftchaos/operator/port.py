@@ -11,24 +11,28 @@ from typing import Final
 from aiohttp import web
 
 from raftchaos.address import parse_address
-from raftchaos.errors import Forbidden, MachineUnusable, UsageError
-from raftchaos.http_server.bodies import data_of
-from raftchaos.http_server.port import HttpPort
-from raftchaos.http_server.problems import problems
-from raftchaos.operator.admission import Admission
+from raftchaos.errors import Forbidden, HostEnvironmentError, UsageError
+from raftchaos.http_server.bodies import read_body
+from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server.problems import problem_middleware
+from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.registration import Registration
+from raftchaos.operator.registration import WebhookRegistrar
 
-_REVIEW: Final = 4 * 1024 * 1024
+_MAX_REVIEW_BYTES: Final = 4 * 1024 * 1024
 """A Kubernetes resource has at most 1.5 MiB, and a review contains both its old and its new version."""
-_API_SERVER: Final = "the API server"
+_API_SERVER_CALLER: Final = "the API server"
 
 log = logging.getLogger(__name__)
 
 
 @asynccontextmanager
-async def serving(
-    listen: str, registrar: Registration, admission: Admission, metrics: OperatorMetrics, ready: Callable[[], bool]
+async def serve_https(
+    listen: str,
+    registrar: WebhookRegistrar,
+    admission: AdmissionWebhook,
+    metrics: OperatorMetrics,
+    ready: Callable[[], bool],
 ) -> AsyncGenerator[str, None]:
     """Serve at `listen` (HOST:PORT) for the duration of the context, and yield the actual address.
 
@@ -47,21 +51,21 @@ async def serving(
         )
 
     async def scrape(_: web.Request) -> web.StreamResponse:
-        return web.Response(body=metrics.text(), content_type="text/plain", charset="utf-8")
+        return web.Response(body=metrics.render(), content_type="text/plain", charset="utf-8")
 
     async def review(request: web.Request) -> web.StreamResponse:
         key = request.match_info["key"]
-        if not registrar.knows(key):
+        if not registrar.is_valid_key(key):
             raise Forbidden("only the API server may call this endpoint, at the path in the webhook configuration")
-        server.remember(request, _API_SERVER)
-        body = await data_of(request, _REVIEW)
+        server.mark_authenticated(request, _API_SERVER_CALLER)
+        body = await read_body(request, _MAX_REVIEW_BYTES)
         try:
-            return web.json_response(await admission.answer(json.loads(body), key))
+            return web.json_response(await admission.review(json.loads(body), key))
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             log.warning("found an invalid AdmissionReview: %r", error)
             raise UsageError("found no AdmissionReview of admission.k8s.io/v1") from error
 
-    server = HttpPort(problems)
+    server = HttpServer(problem_middleware)
     for method, path, handler in (
         ("GET", "/healthz", liveness),
         ("GET", "/readyz", readiness),
@@ -71,9 +75,9 @@ async def serving(
         server.router.add_route(method, path, handler)
     host, port = parse_address(listen, what="--listen", any_port=True)
     try:
-        port = await server.listen(host, port, registrar.context)
+        port = await server.listen(host, port, registrar.tls_context)
     except OSError as error:
-        raise MachineUnusable(f"cannot listen at {listen}: {error.strerror}") from error
+        raise HostEnvironmentError(f"cannot listen at {listen}: {error.strerror}") from error
     try:
         yield f"{host}:{port}"
     finally:

@@ -11,27 +11,33 @@ from raftchaos.errors import InvalidDocument, NotFound, Refused, UsageError
 from raftchaos.model.api.schedules import ScheduleView
 from raftchaos.model.api.tasks import TaskRow
 from raftchaos.model.statuses import Verdict
-from raftchaos.operator.bounds import Bounds
-from raftchaos.operator.deciding import Resource
-from raftchaos.operator.documents import submission, why_refused
-from raftchaos.operator.kubernetes import ApiServer
-from raftchaos.operator.rights import Rights
-from raftchaos.operator.status import Phase, Status, written
+from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.deciding import ExperimentResource
+from raftchaos.operator.documents import format_refusal, prepare_submission
+from raftchaos.operator.kubernetes import ApiServerClient
+from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
 
 SCHEDULE_POLL_SECONDS: Final = 10.0
 """Schedules are polled less often than tasks, because they change only when they fire."""
 
 
-class Schedules:
+class ScheduleReconciler:
     """Makes the cluster's schedules match their resources."""
 
-    def __init__(self, server: ApiServer, client: Client, policy: Bounds, authorizer: Rights | None = None) -> None:
+    def __init__(
+        self,
+        server: ApiServerClient,
+        client: Client,
+        policy: OperatorPolicy,
+        authorizer: ExperimentAuthorizer | None = None,
+    ) -> None:
         self._server = server
         self._client = client
-        self._bounds = policy
-        self._rights = authorizer or Rights(server, policy.protected)
+        self._policy = policy
+        self._authorizer = authorizer or ExperimentAuthorizer(server, policy.protected)
 
-    async def keep(self, resource: Resource, now: float) -> Status:
+    async def sync(self, resource: ExperimentResource, now: float) -> ResourceStatus:
         """Create, update or end a resource's schedule, and return the resource's new status.
 
         A schedule that the cluster has lost, for example because the cluster was recreated, is saved again.
@@ -39,57 +45,61 @@ class Schedules:
         generation = resource.metadata["generation"]
         status = resource.status
         refusal: str | None
-        if resource.data["spec"].get("schedule") is None:
+        if resource.manifest["spec"].get("schedule") is None:
             refusal = "its schedule was removed and has ended; `kubectl replace --force -f FILE` runs it once"
         else:
-            refusal = await self._may_not(resource)
+            refusal = await self._revocation_message(resource)
         if refusal:
             with suppress(NotFound):
-                await self._client.delete_schedule(resource.schedule)
-            return Status(observed_generation=generation).changed(now, phase=Phase.REFUSED, message=refusal)
+                await self._client.delete_schedule(resource.schedule_name)
+            return ResourceStatus(observed_generation=generation).updated(
+                now, phase=ResourcePhase.REFUSED, message=refusal
+            )
         try:
             schedule = None
-            if status.phase is Phase.SCHEDULED and status.observed_generation == generation:
-                schedule = await self._known(resource)
+            if status.phase is ResourcePhase.SCHEDULED and status.observed_generation == generation:
+                schedule = await self._fetch_schedule(resource)
             if schedule is None:
-                experiment, scenarios = await submission(self._server, resource.data, self._bounds)
-                impersonation = await self._rights.begin(resource.data, experiment, scenarios)
-                experiment["metadata"]["name"] = resource.schedule
+                experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
+                impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
+                experiment["metadata"]["name"] = resource.schedule_name
                 schedule = await self._client.save_schedule(experiment, scenarios=scenarios, mandate=impersonation)
         except (InvalidDocument, Refused, UsageError) as error:
-            refusal = why_refused(error)
-            if status.phase is Phase.SCHEDULED:
+            refusal = format_refusal(error)
+            if status.phase is ResourcePhase.SCHEDULED:
                 refusal += "; its schedule continues unchanged"
-            return Status(observed_generation=generation).changed(now, phase=Phase.REFUSED, message=refusal)
+            return ResourceStatus(observed_generation=generation).updated(
+                now, phase=ResourcePhase.REFUSED, message=refusal
+            )
         # The status shows the latest task that has a verdict, or else the latest task.
         started_firings = [firing for firing in reversed(schedule.firings) if firing.task]
         concluded_firing = next((firing for firing in started_firings if firing.outcome in set(Verdict)), None)
         reported_firing = concluded_firing or next(iter(started_firings), None)
-        return status.changed(
+        return status.updated(
             now,
-            phase=Phase.SCHEDULED,
+            phase=ResourcePhase.SCHEDULED,
             message=_describe_schedule(schedule),
             observed_generation=generation,
             task_id=reported_firing.task if reported_firing else None,
-            start_time=written(reported_firing.at_ms / 1000) if reported_firing else None,
+            start_time=format_timestamp(reported_firing.at_ms / 1000) if reported_firing else None,
             verdict=Verdict(concluded_firing.outcome) if concluded_firing else None,
         )
 
-    async def _may_not(self, resource: Resource) -> str | None:
+    async def _revocation_message(self, resource: ExperimentResource) -> str | None:
         """Return a message if the schedule must end because its user has lost a right, or else None."""
         try:
-            await self._rights.still(resource.data)
+            await self._authorizer.reauthorize(resource.manifest)
         except Refused as error:
-            return f"{why_refused(error)}; its schedule has ended"
+            return f"{format_refusal(error)}; its schedule has ended"
         return None
 
-    async def drop(self, resource: Resource, unfinished_tasks: Mapping[str, TaskRow]) -> bool:
+    async def delete(self, resource: ExperimentResource, unfinished_tasks: Mapping[str, TaskRow]) -> bool:
         """Take the next step in deleting a schedule: suspend it, cancel its tasks, and then delete it.
 
         Returns:
             Whether the schedule is gone.
         """
-        schedule = await self._known(resource)
+        schedule = await self._fetch_schedule(resource)
         if schedule is None:
             return True
         if not schedule.suspended:
@@ -103,9 +113,9 @@ class Schedules:
             await self._client.delete_schedule(schedule.name)
         return not active_tasks
 
-    async def _known(self, resource: Resource) -> ScheduleView | None:
+    async def _fetch_schedule(self, resource: ExperimentResource) -> ScheduleView | None:
         try:
-            return await self._client.schedule(resource.schedule, strong=True)
+            return await self._client.schedule(resource.schedule_name, strong=True)
         except NotFound:
             return None
 
@@ -113,7 +123,7 @@ class Schedules:
 def _describe_schedule(schedule: ScheduleView) -> str:
     """Return when a schedule fires next, and why its last firing was skipped if it was."""
     if schedule.upcoming_ms:
-        message = f"next at {written(schedule.upcoming_ms[0] / 1000)}"
+        message = f"next at {format_timestamp(schedule.upcoming_ms[0] / 1000)}"
     elif schedule.suspended:
         message = "suspended"
     else:

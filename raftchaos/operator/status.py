@@ -13,14 +13,14 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.model.api.tasks import TaskRow, TaskView
-from raftchaos.model.explained import explain_task, verdict_words
-from raftchaos.model.part import Part, Schema
+from raftchaos.model.explained import explain_task, explain_verdict
+from raftchaos.model.part import SchemaOverride, SpecModel
 from raftchaos.model.statuses import Verdict
 
-_PROGRESS: Final = 5  # Finer steps would cause one write per second for each experiment.
+_PROGRESS_STEP_PERCENT: Final = 5  # Finer steps would cause one write per second for each experiment.
 
 
-class Phase(StrEnum):
+class ResourcePhase(StrEnum):
     """The phase of a resource: the operator's own phases, followed by those of `TaskStatus` in PascalCase."""
 
     WAITING = "Waiting"
@@ -50,48 +50,55 @@ class Phase(StrEnum):
     REVERT_FAILED = "RevertFailed"
 
     @classmethod
-    def _missing_(cls, value: object) -> Phase:
+    def _missing_(cls, value: object) -> ResourcePhase:
         # A newer release wrote this phase. Mirroring the task replaces it with a known one.
         return cls.RUNNING
 
     @property
-    def ended(self) -> bool:
+    def is_final(self) -> bool:
         """Whether the experiment has ended or will never start."""
-        return self in _ENDED
+        return self in _FINAL_PHASES
 
 
-_ENDED = frozenset(
+_FINAL_PHASES = frozenset(
     {
-        *(Phase.NOT_STARTED, Phase.REFUSED, Phase.LOST),
-        *(Phase.COMPLETED, Phase.FAILED, Phase.ABORTED, Phase.CANCELLED, Phase.HALTED, Phase.REVERT_FAILED),
+        *(ResourcePhase.NOT_STARTED, ResourcePhase.REFUSED, ResourcePhase.LOST),
+        *(
+            ResourcePhase.COMPLETED,
+            ResourcePhase.FAILED,
+            ResourcePhase.ABORTED,
+            ResourcePhase.CANCELLED,
+            ResourcePhase.HALTED,
+            ResourcePhase.REVERT_FAILED,
+        ),
     }
 )
 
-Time = Annotated[str, Schema({"type": "string", "format": "date-time"})]
+Timestamp = Annotated[str, SchemaOverride({"type": "string", "format": "date-time"})]
 """A time in the format of Kubernetes: RFC 3339, in UTC and whole seconds."""
 
 
-_Kind = Literal["Valid", "Progressing", "Reverted", "Complete"]
+_ConditionType = Literal["Valid", "Progressing", "Reverted", "Complete"]
 
 
-class Condition(Part):
+class Condition(SpecModel):
     """Something that is so, or is not."""
 
     type: Annotated[
-        _Kind,
+        _ConditionType,
         "Valid: the cluster has accepted it. Progressing: it has not ended. Reverted: none of its faults is active any "
         "more. Complete: nothing more comes of it, whatever its verdict, also if it was refused.",
     ]
     status: Annotated[Literal["True", "False"], "Whether it is so."]
     reason: Annotated[str, "The phase that made it so."]
-    last_transition_time: Annotated[Time, "Since when it is so."]
+    last_transition_time: Annotated[Timestamp, "Since when it is so."]
 
 
-class Status(Part):
+class ResourceStatus(SpecModel):
     """What came of it. The cluster of peers knows the truth; this mirrors it."""
 
     phase: Annotated[
-        Phase | None,
+        ResourcePhase | None,
         "The status of its task; or Waiting for the cluster, Submitting, NotStarted (a copy of one that ran, or "
         "too old), Refused by the cluster, Lost (the cluster does not know its task any more), Scheduled.",
     ] = None
@@ -106,53 +113,56 @@ class Status(Part):
     current_step: Annotated[int | None, "The step that runs, from 1."] = None
     total_steps: Annotated[int | None, "How many steps there are."] = None
     progress: Annotated[Annotated[int, Meta(ge=0, le=100)] | None, "How much of it is over, in percent."] = None
-    start_time: Annotated[Time | None, "When it began."] = None
-    end_time: Annotated[Time | None, "When it ended."] = None
+    start_time: Annotated[Timestamp | None, "When it began."] = None
+    end_time: Annotated[Timestamp | None, "When it ended."] = None
     failed_steps: Annotated[list[str] | None, "Names of the steps that failed."] = None
     affected_pods: Annotated[list[str] | None, "Its pods, as NAMESPACE/NAME."] = None
     conditions: Annotated[list[Condition], "For `kubectl wait`."] = []
 
-    def changed(self, now: float, **fields: Any) -> Status:
+    def updated(self, now: float, **fields: Any) -> ResourceStatus:
         """Return a copy with these fields and the resulting conditions. `now` is in seconds since the epoch."""
         status = replace(self, **fields)
-        return replace(status, conditions=_conditions(status, now))
+        return replace(status, conditions=_derive_conditions(status, now))
 
-    def mirroring(self, task: TaskRow, now: float) -> Status:
+    def with_task_state(self, task: TaskRow, now: float) -> ResourceStatus:
         """Return a copy that reflects the current state of the task."""
-        phase = Phase(task.status[0].upper() + task.status[1:])
-        message = verdict_words(task) if task.verdict else explain_task(task)
+        phase = ResourcePhase(task.status[0].upper() + task.status[1:])
+        message = explain_verdict(task) if task.verdict else explain_task(task)
         steps = task.steps if isinstance(task, TaskView) else ()
         pods = dict.fromkeys(pod for step in steps for pod in step.pods)  # Only a `TaskView` names the pods.
-        return self.changed(
+        return self.updated(
             now,
             phase=phase,
             message=message or None,
             verdict=task.verdict,
             current_step=task.current_step,
             total_steps=task.step_count,
-            progress=100 if phase.ended else int(task.progress * 100) // _PROGRESS * _PROGRESS,
-            start_time=written(task.started_ms / 1000) if task.started_ms else None,
-            end_time=written(task.ended_ms / 1000) if phase.ended else None,
+            progress=100
+            if phase.is_final
+            else int(task.progress * 100) // _PROGRESS_STEP_PERCENT * _PROGRESS_STEP_PERCENT,
+            start_time=format_timestamp(task.started_ms / 1000) if task.started_ms else None,
+            end_time=format_timestamp(task.ended_ms / 1000) if phase.is_final else None,
             failed_steps=list(task.failed_steps) or None,
             affected_pods=list(pods) or self.affected_pods,
         )
 
 
-def written(seconds: float) -> str:
+def format_timestamp(seconds: float) -> str:
     """Format seconds since the epoch as a Kubernetes timestamp."""
     return datetime.fromtimestamp(int(seconds), UTC).isoformat().replace("+00:00", "Z")
 
 
-def _conditions(status: Status, now: float) -> list[Condition]:
+def _derive_conditions(status: ResourceStatus, now: float) -> list[Condition]:
     """Return the conditions that follow from the phase. An unchanged condition keeps its time and its reason."""
     phase = status.phase
-    if phase in (None, Phase.WAITING, Phase.SUBMITTING, Phase.SCHEDULED):
+    if phase in (None, ResourcePhase.WAITING, ResourcePhase.SUBMITTING, ResourcePhase.SCHEDULED):
         return status.conditions
-    truth_values: dict[_Kind, bool | None] = {
-        "Valid": None if phase is Phase.NOT_STARTED else phase is not Phase.REFUSED,
-        "Progressing": not phase.ended,
-        "Reverted": phase is Phase.RECOVERING or (phase.ended and phase not in (Phase.REVERT_FAILED, Phase.LOST)),
-        "Complete": phase.ended,
+    truth_values: dict[_ConditionType, bool | None] = {
+        "Valid": None if phase is ResourcePhase.NOT_STARTED else phase is not ResourcePhase.REFUSED,
+        "Progressing": not phase.is_final,
+        "Reverted": phase is ResourcePhase.RECOVERING
+        or (phase.is_final and phase not in (ResourcePhase.REVERT_FAILED, ResourcePhase.LOST)),
+        "Complete": phase.is_final,
     }
     old_conditions: dict[str, Condition] = {condition.type: condition for condition in status.conditions}
     conditions = []
@@ -165,7 +175,7 @@ def _conditions(status: Status, now: float) -> list[Condition]:
                 type=condition_type,
                 status="True" if is_true else "False",
                 reason=phase,
-                last_transition_time=written(now),
+                last_transition_time=format_timestamp(now),
             )
         conditions.append(condition)
     return conditions

@@ -8,25 +8,27 @@ from collections.abc import Container
 log = logging.getLogger(__name__)
 
 
-class Troubles:
+class DeduplicatingErrorLog:
     """Logs an error when it appears, changes or is resolved, however often it is reported in between."""
 
     def __init__(self) -> None:
-        self._told: dict[str, str] = {}
+        self._current_errors: dict[str, str] = {}
 
-    def tell(self, subject: str, message: str) -> bool:
+    def report(self, subject: str, message: str) -> bool:
         """Record the current error of a subject, and return whether it is new. An empty message clears the error."""
-        previous_message = self._told.pop(subject, "")
+        previous_message = self._current_errors.pop(subject, "")
         if not message:
             if previous_message:
                 log.info("solved: %s", previous_message)
             return False
-        self._told[subject] = message
+        self._current_errors[subject] = message
         if message == previous_message:
             return False
         log.warning("%s", message)
         return True
 
-    def keep(self, subjects: Container[str]) -> None:
+    def retain_only(self, subjects: Container[str]) -> None:
         """Forget the errors of all other subjects, without logging them as resolved."""
-        self._told = {subject: message for subject, message in self._told.items() if subject in subjects}
+        self._current_errors = {
+            subject: message for subject, message in self._current_errors.items() if subject in subjects
+        }

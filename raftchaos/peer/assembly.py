@@ -16,20 +16,20 @@ import psutil
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.address import parse_address
-from raftchaos.agent.abilities import Abilities
+from raftchaos.agent.abilities import CapabilityChecker
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.agent.dealer import Dealer
+from raftchaos.agent.dealer import SearchCoordinator
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
-from raftchaos.agent.lease_keeper import LeaseKeeper
-from raftchaos.agent.membership import Membership
-from raftchaos.agent.pod_replacements import PodReplacements
+from raftchaos.agent.lease_keeper import LeaseRenewer
+from raftchaos.agent.membership import MembershipManager
+from raftchaos.agent.pod_replacements import PodReplacementFinder
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.scheduler import Scheduler
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.agent.tickets import Tickets
-from raftchaos.api.callers import Door
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.tickets import TrialRelay
+from raftchaos.api.callers import ListenerPolicy
 from raftchaos.api.feed import EventFeed
 from raftchaos.api.server import ApiServer
 from raftchaos.clock import Clock
@@ -37,32 +37,32 @@ from raftchaos.config import PeerSettings
 from raftchaos.core.commands import RegisterNode
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.errors import Halted, MachineUnusable
-from raftchaos.identity.local import socket_to_serve
+from raftchaos.errors import Halted, HostEnvironmentError
+from raftchaos.identity.local import server_socket_path
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.peer.data_plane import DataPlane
-from raftchaos.peer.ending import Ending
-from raftchaos.peer.fault_look import FaultLooks
+from raftchaos.peer.ending import ShutdownMonitor
+from raftchaos.peer.fault_look import DriftChecker
 from raftchaos.peer.identity import PeerIdentity
-from raftchaos.peer.invitation import invitation
-from raftchaos.peer.keeper import IdentityKeeper
+from raftchaos.peer.invitation import startup_message
+from raftchaos.peer.keeper import CertificateManager
 from raftchaos.peer.lost_nodes import revert_for_lost_nodes
-from raftchaos.peer.membership import PeerReplica, advertised, wait_for_membership
-from raftchaos.peer.observation import Observation
-from raftchaos.peer.processes import Processes
-from raftchaos.peer.proxy_lease import ProxyLease
+from raftchaos.peer.membership import PeerReplica, advertised_address, wait_for_membership
+from raftchaos.peer.observation import Monitoring
+from raftchaos.peer.processes import PeerProcesses
+from raftchaos.peer.proxy_lease import ProxyLeaseListener
 from raftchaos.peer.reporting import Reporting
-from raftchaos.peer.services import Services
-from raftchaos.peer.vitals import Vitals
-from raftchaos.telemetry.counts import Counts
-from raftchaos.telemetry.exposition import Metrics
+from raftchaos.peer.services import PeerBackend
+from raftchaos.peer.vitals import ReadinessMonitor
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.exposition import MetricsExporter
 
-_STOP_TIMEOUT: Final = 5.0  # Per component.
+_CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 
 LOGGER = logging.getLogger(__name__)
 
 
-class Assembly:
+class Peer:
     """The components of a running peer.
 
     Call `start` and then `run`. For a graceful shutdown, call `stop` while `run` is still running. Always call `close`.
@@ -86,12 +86,12 @@ class Assembly:
         self.replica = replica
         self.machine = machine
         self._clock = clock
-        self.ending = Ending(directory, replica, machine)
+        self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
         name = settings.name
         data_dir = settings.data_dir
-        self._addresses_of: tuple[object, int] = ({}, 0)
-        self.counts = Counts()
-        peer = ThisPeer(
+        self._address_inputs: tuple[object, int] = ({}, 0)
+        self.counts = PeerCounters()
+        peer = PeerContext(
             name,
             self._identity.incarnation,
             self._identity.directory,
@@ -108,21 +108,21 @@ class Assembly:
             agent=lambda: self.agent,
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
-            raise_if_halted=lambda: self._refuse_in_halt(),
+            raise_if_halted=lambda: self._raise_if_halted(),
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
         self.executor = data_plane.executor
         self.proxies = data_plane.proxies
-        self.observation = monitoring = Observation(
+        self.monitoring = monitoring = Monitoring(
             settings,
             peer,
             clock,
             self.counts,
             data_plane.proxy,
             reverting=lambda: self.agent.reverting(),
-            on_bucket=lambda bucket: self.registration.called.take(bucket),
+            on_bucket=lambda bucket: self.registration.proxy_usage.on_bucket(bucket),
         )
-        self.processes = Processes(
+        self.processes = PeerProcesses(
             data_plane.proxy,
             reaper=data_plane.reaper,
             analyst=monitoring.analyst,
@@ -130,17 +130,19 @@ class Assembly:
             load=monitoring.load,
         )
         self.registration = Registration(
-            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.settled
+            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.previous_runs_reported
         )
-        self.keeper = LeaseKeeper(peer, health=lambda: self.vitals.unwell(), reverting=lambda: self.agent.reverting())
+        self.lease_renewer = LeaseRenewer(
+            peer, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()
+        )
         self.halts = LocalHalts(data_dir, peer)
-        self.agent = Agent(peer, lease=self.keeper.lease, executor=self.executor, halts=self.halts)
+        self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
-        self.dealer = Dealer(peer, acting=lambda: self.leader.acting)
-        self.tickets = Tickets(peer, data_plane.proxy)
-        self.membership = Membership(peer)
-        self.abilities = Abilities(peer, self.executor)
-        self.vitals = Vitals(
+        self.search_coordinator = SearchCoordinator(peer, acting=lambda: self.leader.acting)
+        self.trial_relay = TrialRelay(peer, data_plane.proxy)
+        self.membership = MembershipManager(peer)
+        self.capability_checker = CapabilityChecker(peer, self.executor)
+        self.readiness = ReadinessMonitor(
             data_dir,
             peer,
             replica=replica,
@@ -157,59 +159,59 @@ class Assembly:
             leader=self.leader,
             clock=clock,
             counts=self.counts,
-            run_probe=monitoring.questions.once,
+            run_probe=monitoring.probe_multiplexer.run_once,
         )
-        self.fault_looks = FaultLooks(self.executor, self.keeper.running)
+        self.drift_checker = DriftChecker(self.executor, self.lease_renewer.has_lease)
         self.feed = EventFeed(machine.events)
-        self._services = Services(
+        self._api_backend = PeerBackend(
             peer=peer,
             replica=replica,
             agent=self.agent,
             halts=self.halts,
-            node_proxies=self.proxies,
+            proxy_manager=self.proxies,
             membership=self.membership,
-            abilities=self.abilities,
+            capability_checker=self.capability_checker,
             executor=self.executor,
             feed=self.feed,
-            vitals=self.vitals,
+            readiness=self.readiness,
             children=self.processes,
-            exposition=lambda: self.metrics.text(),
+            render_metrics=lambda: self.metrics.text(),
             analyst=monitoring.analyst,
-            recorder=monitoring.recorder,
+            analytics_feed=monitoring.analytics_feed,
             node_health=monitoring.health,
             audit_file=self.reporting.audit,
             identity=keys,
-            lease=self.keeper.lease,
-            fault_looks=self.fault_looks,
-            records=monitoring.task_files,
+            lease=self.lease_renewer.lease,
+            drift_checker=self.drift_checker,
+            records=monitoring.report_store,
         )
-        self._keeper = None if keys is None else IdentityKeeper(keys, peer)
-        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=self._services.with_pods)
-        self.pod_replacements = PodReplacements(
-            peer, acting=lambda: self.leader.acting, resolve_pods=self._services.with_pods
+        self._certificate_manager = None if keys is None else CertificateManager(keys, peer)
+        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods)
+        self.pod_replacements = PodReplacementFinder(
+            peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
         )
-        self.metrics = Metrics(self._services, clock, self.counts)
-        self.api = ApiServer(self._services, clock)
-        self._connect()
+        self.metrics = MetricsExporter(self._api_backend, clock, self.counts)
+        self.api = ApiServer(self._api_backend, clock)
+        self._connect_callbacks()
 
-    def _connect(self) -> None:
+    def _connect_callbacks(self) -> None:
         """Register the callbacks between components."""
         data_plane = self.data_plane
-        load = self.observation.load
+        load = self.monitoring.load
         for listener in (
-            ProxyLease(data_plane.proxy),
+            ProxyLeaseListener(data_plane.proxy),
             load,
             data_plane.reaper,
             self.executor,
             self.agent,
-            data_plane.own_faults,
+            data_plane.toxics,
         ):
-            self.keeper.add_listener(listener)
+            self.lease_renewer.add_listener(listener)
         self.replica.meter = self.counts
         self.executor.on_trouble = self.agent.wake
         self.replica.nodes = lambda: self.machine.state.nodes
         self.replica.on_applied(self._on_applied)
-        self.halts.on_change(data_plane.own_faults.wake)
+        self.halts.on_change(data_plane.toxics.wake)
 
     def _describe(self) -> RegisterNode:
         settings = self._settings
@@ -217,8 +219,8 @@ class Assembly:
             name=settings.name,
             incarnation=self._identity.incarnation,
             directory=self._identity.directory,
-            raft_address=advertised(settings.raft_listen, settings.advertise),
-            api_address=advertised(settings.listen, settings.advertise),
+            raft_address=advertised_address(settings.raft_listen, settings.advertise),
+            api_address=advertised_address(settings.listen, settings.advertise),
             labels=settings.label,
             capabilities=list(self.executor.types),
             proxies=list(self.proxies.names()),
@@ -236,14 +238,14 @@ class Assembly:
             LOGGER.error("a bug in raftchaos: %s", self.machine.defects.popleft())
         nodes = self.machine.state.nodes
         configuration = self.replica.configuration_index
-        if self._addresses_of[0] is nodes and self._addresses_of[1] == configuration:
+        if self._address_inputs[0] is nodes and self._address_inputs[1] == configuration:
             return
-        self._addresses_of = nodes, configuration
+        self._address_inputs = nodes, configuration
         for name, node in nodes.items():
             if node.incarnation and name != self._settings.name:
                 self.replica.set_address(name, node.raft_address)
 
-    def _refuse_in_halt(self) -> None:
+    def _raise_if_halted(self) -> None:
         if self.halts.halted or self.machine.state.halted:
             raise Halted("the cluster is halted: no fault is injected until the halt is lifted")
 
@@ -258,11 +260,11 @@ class Assembly:
         advertise = self._settings.advertise
         hosts = frozenset(name.lower() for name in (host, advertise, socket.gethostname()) if name)
         tls = self._keys.contexts.api if self._keys is not None else None
-        access_policy = Door(insecure=tls is None, hosts=hosts, metrics_allow=self._settings.metrics_allow)
+        access_policy = ListenerPolicy(insecure=tls is None, hosts=hosts, metrics_allow=self._settings.metrics_allow)
         await self.api.start(host, port, access_policy, tls)
         try:
-            await self.api.start_local(socket_to_serve(self._settings.listen), replace(access_policy, local=True))
-        except MachineUnusable as error:  # Any local user can cause this error in /tmp, so it is not fatal.
+            await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
+        except HostEnvironmentError as error:  # Any local user can cause this error in /tmp, so it is not fatal.
             LOGGER.warning("there is no socket for the local user, who needs a token: %s; %s", error, error.hint)
         if (listen := self._settings.toxiproxy_listen) is not None:
             await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
@@ -271,38 +273,38 @@ class Assembly:
         """Run all background tasks until cancelled. An error in any of them propagates and stops the peer."""
         async with asyncio.TaskGroup() as group:
             for coroutine in (
-                *self.data_plane.parts(),
-                *self.observation.parts(),
-                self.abilities.run(),
+                *self.data_plane.background_tasks(),
+                *self.monitoring.background_tasks(),
+                self.capability_checker.run(),
                 self.halts.run(),
                 self.agent.run(),
-                self.keeper.run(),
+                self.lease_renewer.run(),
                 self.leader.run(),
-                self.dealer.run(),
-                self.tickets.run(),
+                self.search_coordinator.run(),
+                self.trial_relay.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),
                 self.membership.run(),
-                self.vitals.run(),
-                self.fault_looks.run(),
+                self.readiness.run(),
+                self.drift_checker.run(),
                 self.reporting.run(),
-                self._take_part(),
+                self._join_and_register(),
             ):
                 group.create_task(coroutine)
             if NODE_LABEL in self._settings.label:
                 orphan_cleanup = revert_for_lost_nodes(
-                    self._settings.name, lambda: self.machine.state.nodes, self.keeper.running
+                    self._settings.name, lambda: self.machine.state.nodes, self.lease_renewer.has_lease
                 )
                 group.create_task(orphan_cleanup)
-            if self._keeper is not None:
-                group.create_task(self._keeper.run())
-                group.create_task(self._invite())
+            if self._certificate_manager is not None:
+                group.create_task(self._certificate_manager.run())
+                group.create_task(self._show_join_hint())
 
-    async def _take_part(self) -> None:
+    async def _join_and_register(self) -> None:
         await wait_for_membership(self._settings, self._directory, self.replica, self._keys)
         await self.registration.run()
 
-    async def _invite(self) -> None:
+    async def _show_join_hint(self) -> None:
         """Show how other peers can join, if this peer is the only voter.
 
         A join token is a secret, so it is printed only to a terminal. A log gets the command that creates one.
@@ -312,16 +314,16 @@ class Assembly:
         if sys.stdout is None or not sys.stdout.isatty():
             LOGGER.info("to let others join, run `raftchaos token create --join` on this machine")
             return
-        text = await invitation(self._services, self._settings)
+        text = await startup_message(self._api_backend, self._settings)
         sys.stdout.write(text)
         sys.stdout.flush()
 
     async def stop(self) -> None:
         """Revert all faults, hand over the leadership, and stop the reaper. `run` must still be running."""
-        await self.data_plane.own_faults.stop()
+        await self.data_plane.toxics.stop()
         await self.agent.stop()
         if self.replica.status().leader_ready:
-            await self.replica.transfer_leadership(timeout=limits.HAND_OVER)
+            await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
         # If a fault could not be reverted, the reaper outlives this process and keeps trying.
         await self.data_plane.reaper.stop()
 
@@ -341,16 +343,18 @@ class Assembly:
         }
         for component, step in steps.items():
             try:
-                async with asyncio.timeout(_STOP_TIMEOUT):
+                async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
                     await step
             except TimeoutError:
-                LOGGER.warning("the %s did not end within %g s; the peer ends without it", component, _STOP_TIMEOUT)
+                LOGGER.warning(
+                    "the %s did not end within %g s; the peer ends without it", component, _CLOSE_TIMEOUT_SECONDS
+                )
         self.proxies.close()
         self.reporting.close()
-        self.observation.task_files.close()
+        self.monitoring.report_store.close()
 
     @property
-    def started_proxies(self) -> bool:
+    def started_proxy_process(self) -> bool:
         """Whether this process started the proxy process, rather than adopting a running one."""
         pid = self.data_plane.proxy.pid
         with contextlib.suppress(psutil.Error):

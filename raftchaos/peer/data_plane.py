@@ -7,19 +7,19 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from raftchaos.agent.agent import Agent
-from raftchaos.agent.data_directory import Identity
-from raftchaos.agent.proxies import NodeProxies
+from raftchaos.agent.data_directory import StoredIdentity
+from raftchaos.agent.proxies import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.core.measures.meter import Meter
 from raftchaos.faults.base import Host
-from raftchaos.faults.caller_faults import OwnFaults
+from raftchaos.faults.caller_faults import UnmanagedFaults
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.reaper_process import ReaperProcess, reaper_command, reaper_lock_path
+from raftchaos.faults.reaper_process import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.kubernetes import NODE_LABEL
-from raftchaos.peer.caller_proxies import PeerCallerProxies
-from raftchaos.proxy.process import ProxyProcess
+from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
+from raftchaos.proxy.process import ProxySupervisor
 
 
 class DataPlane:
@@ -28,7 +28,7 @@ class DataPlane:
     def __init__(
         self,
         settings: PeerSettings,
-        identity: Identity,
+        identity: StoredIdentity,
         clock: Clock,
         meter: Meter,
         *,
@@ -50,17 +50,17 @@ class DataPlane:
             "--reaper-lock",
             str(reaper_lock_path(data_dir)),
         )
-        self.proxy = ProxyProcess(
+        self.proxy = ProxySupervisor(
             data_dir / "proxy", clock, arguments=reaper_arguments, on_ready=lambda ready: agent().wake()
         )
-        self.reaper = ReaperProcess(data_dir, clock, on_change=lambda: agent().wake())
+        self.reaper = ReaperSupervisor(data_dir, clock, on_change=lambda: agent().wake())
         host = Host(
             proxy=self.proxy,
             data_dir=data_dir,
             plugins=settings.plugins,
             own_pids=own_pids,
             cluster_addresses=cluster_addresses,
-            stand_ins=lambda: self.proxies.stand_ins(),
+            mitm_proxies=lambda: self.proxies.names_with_own_certificate(),
             clusters=lambda: self.proxies.clusters(),
             meter=meter,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),
@@ -68,21 +68,21 @@ class DataPlane:
         self.executor = FaultExecutor(
             host, node=settings.name, clock=clock, reaper=self.reaper, proxies=lambda: self.proxies.names()
         )
-        self.own_faults = OwnFaults(
+        self.toxics = UnmanagedFaults(
             self.executor, self.proxy, clock, incarnation=identity.incarnation, check=raise_if_halted
         )
-        self.proxies = NodeProxies(
+        self.proxies = ProxyManager(
             data_dir,
             control=self.proxy,
-            in_use=lambda target: agent().uses_target(target) or self.own_faults.uses_target(target),
+            in_use=lambda target: agent().uses_target(target) or self.toxics.affects_target(target),
             on_change=proxies_changed,
             forbidden_ports=settings.own_ports,
         )
-        toxiproxy_backend = PeerCallerProxies(
-            self.proxies, self.own_faults, used_by_task=lambda target: agent().uses_target(target)
+        toxiproxy_backend = PeerToxiproxyBackend(
+            self.proxies, self.toxics, used_by_task=lambda target: agent().uses_target(target)
         )
-        self.toxiproxy = ToxiproxyServer(toxiproxy_backend, self.own_faults)
+        self.toxiproxy = ToxiproxyServer(toxiproxy_backend, self.toxics)
 
-    def parts(self) -> tuple[Coroutine[Any, Any, None], ...]:
+    def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the coroutines that must run for the lifetime of the peer."""
-        return self.reaper.run(), self.executor.run(), self.own_faults.run()
+        return self.reaper.run(), self.executor.run(), self.toxics.run()

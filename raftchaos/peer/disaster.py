@@ -8,21 +8,21 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftchaos.agent.data_directory import DataDirectory, Identity
+from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.clock import Clock
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage import force_new_cluster as raft_files
 from raftchaos.consensus.storage.force_new_cluster import LogSummary
 from raftchaos.core import backup
-from raftchaos.core.applying.restoration import Restored, restored
-from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NotFound, UsageError
+from raftchaos.core.applying.restoration import RestoredState, prepare_restored_state
+from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
 from raftchaos.files import write_atomically
-from raftchaos.identity.certificates import Authority
-from raftchaos.identity.key_folder import KeyFolder
+from raftchaos.identity.certificates import CertificateAuthority
+from raftchaos.identity.key_folder import Keystore
 
 
 @contextlib.contextmanager
-def _opened(data_dir: Path) -> Iterator[tuple[DataDirectory, Identity]]:
+def _open_directory(data_dir: Path) -> Iterator[tuple[DataDirectory, StoredIdentity]]:
     if not data_dir.is_dir():
         raise NotFound(f"there is no folder {data_dir}", hint="give a peer's data directory with --data-dir")
     directory = DataDirectory(data_dir)
@@ -36,14 +36,14 @@ def _opened(data_dir: Path) -> Iterator[tuple[DataDirectory, Identity]]:
 
 
 @dataclass(frozen=True, slots=True)
-class Candidate:
+class RecoveryCandidate:
     """A surviving peer from which a new cluster could be formed."""
 
     name: str
-    has: LogSummary
+    log_summary: LogSummary
 
 
-def look(data_dir: Path) -> Candidate:
+def inspect_directory(data_dir: Path) -> RecoveryCandidate:
     """Summarize the log in a data directory.
 
     Raises:
@@ -51,13 +51,13 @@ def look(data_dir: Path) -> Candidate:
         DataCorrupt: If its files are damaged.
         NotFound: If the path is not the data directory of a peer.
     """
-    with _opened(data_dir) as (_, identity):
-        return Candidate(identity.name, raft_files.summarize_log(data_dir, name=identity.name))
+    with _open_directory(data_dir) as (_, identity):
+        return RecoveryCandidate(identity.name, raft_files.summarize_log(data_dir, name=identity.name))
 
 
 def force_new_cluster(data_dir: Path) -> str:
     """Make the peer the only voter of a new cluster, and return the cluster's ID. Raises like `inspect_directory`."""
-    with _opened(data_dir) as (directory, identity):
+    with _open_directory(data_dir) as (directory, identity):
         cluster = uuid.uuid4().hex
         raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster)
         directory.adopt_cluster(cluster, founds=True)
@@ -67,8 +67,8 @@ def force_new_cluster(data_dir: Path) -> str:
 def read_backup(path: Path) -> backup.Backup:
     """Read a backup file. Raises `UsageError` if it is unreadable, and `DataCorrupt` if it is damaged."""
     try:
-        if path.stat().st_size > backup.LARGEST:
-            raise DataCorrupt(f"{path} has {path.stat().st_size} bytes, a backup has at most {backup.LARGEST}")
+        if path.stat().st_size > backup.MAX_BACKUP_BYTES:
+            raise DataCorrupt(f"{path} has {path.stat().st_size} bytes, a backup has at most {backup.MAX_BACKUP_BYTES}")
         return backup.decode(path.read_bytes(), str(path))
     except OSError as error:
         raise UsageError(f"{path} cannot be read: {error.strerror}", hint="check the path") from None
@@ -76,7 +76,9 @@ def read_backup(path: Path) -> backup.Backup:
         raise DataCorrupt(f"{path} cannot be restored: {error}", hint="take another backup") from None
 
 
-def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, clock: Clock) -> tuple[str, Restored]:
+def restore(
+    saved: backup.Backup, data_dir: Path, *, name: str, address: str, clock: Clock
+) -> tuple[str, RestoredState]:
     """Create a single-peer cluster from a backup, in an empty data directory.
 
     Args:
@@ -90,7 +92,7 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
         DataCorrupt: If the saved state is invalid.
     """
     try:
-        initial = restored(saved.state, int(clock.wall() * 1000))
+        initial = prepare_restored_state(saved.state, int(clock.wall() * 1000))
     except ValueError as error:
         raise DataCorrupt(
             f"the saved state of release {saved.release} cannot be restored: {error}",
@@ -103,16 +105,16 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
                 f"{data_dir} already belongs to the peer {directory.identity.name}",
                 hint="give an empty folder with --data-dir",
             )
-        directory.begin(name, clock)
+        directory.begin_incarnation(name, clock)
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         bootstrap.create_from_state(
             data_dir, cluster_id=cluster, name=name, address=address, state=initial.state, index=initial.index
         )
-        authority = Authority.create(cluster)
-        keys = KeyFolder(data_dir)
+        authority = CertificateAuthority.create(cluster)
+        keys = Keystore(data_dir)
         keys.write_authority(authority)
         keys.write_authorities([authority.certificate])
-        directory.become_member()
+        directory.mark_raft_files_created()
     finally:
         directory.close()
     return cluster, initial
@@ -133,6 +135,6 @@ def write_backup(path: Path, data: bytes) -> backup.Backup:
     if path.exists():
         raise Conflict(f"{path} already exists", hint="choose another file")
     if not path.parent.is_dir():
-        raise MachineUnusable(f"there is no folder {path.parent}")
+        raise HostEnvironmentError(f"there is no folder {path.parent}")
     write_atomically(path, data)
     return saved

@@ -6,11 +6,11 @@ import asyncio
 
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.errors import Conflict, MachineUnusable, RaftchaosError
-from raftchaos.peer.membership import PeerReplica, removed
+from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
+from raftchaos.peer.membership import PeerReplica, removed_error
 
 
-class Ending:
+class ShutdownMonitor:
     """Watches a running peer for reasons to shut down."""
 
     def __init__(self, directory: DataDirectory, replica: PeerReplica, machine: ReplicatedState) -> None:
@@ -33,23 +33,25 @@ class Ending:
                 wake.clear()
                 self.check()  # Check this first, because such a problem is the root cause of any other error.
                 if running.done():
-                    await first_error(running)
+                    await await_unwrapped(running)
         finally:
             stop_waiter.cancel()
 
     def check(self) -> None:
         """Raise an error if this peer is incompatible, removed or superseded, or if its replica has stopped."""
         replica = self._replica
-        if self._machine.incompatible:
+        if self._machine.incompatibility:
             hint = "upgrade this peer to the release that the others run"
-            raise MachineUnusable(self._machine.incompatible, hint=hint)
+            raise HostEnvironmentError(self._machine.incompatibility, hint=hint)
         if self.removed:
-            raise removed(replica.name)
-        self._give_way()
+            raise removed_error(replica.name)
+        self._check_superseded()
         if replica.stopped.is_set():
             if isinstance(replica.failure, RaftchaosError):
                 raise replica.failure
-            raise MachineUnusable(f"the replica of {replica.name} has stopped: {replica.failure}") from replica.failure
+            raise HostEnvironmentError(
+                f"the replica of {replica.name} has stopped: {replica.failure}"
+            ) from replica.failure
 
     @property
     def removed(self) -> bool:
@@ -57,7 +59,7 @@ class Ending:
         identity = self._directory.identity
         return identity is not None and identity.voted and self._replica.removed
 
-    def _give_way(self) -> None:
+    def _check_superseded(self) -> None:
         """Raise `Conflict` if a later incarnation has registered, which must be using a copy of this data directory.
 
         The next start from this directory can register again, but does not vote until it has caught up.
@@ -68,7 +70,7 @@ class Ending:
             return
         if node.incarnation > identity.incarnation:
             self._replica.report_data_loss("a copy of its data directory has been running in its place")
-            self._directory.outgrow(node.incarnation)
+            self._directory.advance_incarnation(node.incarnation)
             raise Conflict(
                 f"a later incarnation of {node.name} is registered, from a copy of this data directory",
                 hint="if it no longer runs, because an older copy was restored, start this one again; otherwise stop "
@@ -76,7 +78,7 @@ class Ending:
             )
 
 
-async def first_error(running: asyncio.Task[None]) -> None:
+async def await_unwrapped(running: asyncio.Task[None]) -> None:
     """Await a task. If it raises an exception group, raise the group's first exception instead."""
     try:
         await running

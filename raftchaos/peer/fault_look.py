@@ -11,17 +11,17 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.service_records import FaultLook
+from raftchaos.core.service_records import DriftReport
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.model.api.faults import SeenFault
+from raftchaos.model.api.faults import ObservedFault
 
-_FAULT_LOOK_IDLE: Final = 60.0
+_FULL_SCAN_INTERVAL_SECONDS: Final = 60.0
 
-_Place = tuple[str, str, str]
-_Looks = dict[str, set[_Place]]
+_FaultKey = tuple[str, str, str]
+_KeysByFaultType = dict[str, set[_FaultKey]]
 
 
-class FaultLooks:
+class DriftChecker:
     """Scans the machine for faults, and keeps the latest result.
 
     A full scan takes about 0.1 s of CPU time, so only the fault types in use are scanned often. A discrepancy counts
@@ -32,48 +32,48 @@ class FaultLooks:
     def __init__(self, executor: FaultExecutor, has_lease: Callable[[], bool]) -> None:
         """Create the checker. `has_lease` returns whether this node holds a lease."""
         self._executor = executor
-        self._lease_runs = has_lease
-        self._seen: dict[str, list[SeenFault]] = {}
-        self._mismatches: _Looks = {}
-        self._orphans: _Looks = {}
-        self.newest = FaultLook()
+        self._has_lease = has_lease
+        self._faults_by_type: dict[str, list[ObservedFault]] = {}
+        self._mismatches: _KeysByFaultType = {}
+        self._orphans: _KeysByFaultType = {}
+        self.latest = DriftReport()
         """The result of the latest scan."""
 
     async def run(self) -> None:
         """Scan periodically until cancelled."""
-        seconds_since_full_scan = _FAULT_LOOK_IDLE
+        seconds_since_full_scan = _FULL_SCAN_INTERVAL_SECONDS
         while True:
-            types = self._in_use()
-            if types is None or seconds_since_full_scan >= _FAULT_LOOK_IDLE:
-                self.take(await self._executor.inventory(effects=False))
+            types = self._types_in_use()
+            if types is None or seconds_since_full_scan >= _FULL_SCAN_INTERVAL_SECONDS:
+                self.record_scan(await self._executor.inventory(effects=False))
                 seconds_since_full_scan = 0.0
-            elif types | self._seen.keys():
-                types |= self._seen.keys()
-                self.take(await self._executor.inventory(effects=False, types=types), types)
-            await asyncio.sleep(limits.FAULT_LOOK)
-            seconds_since_full_scan += limits.FAULT_LOOK
+            elif types | self._faults_by_type.keys():
+                types |= self._faults_by_type.keys()
+                self.record_scan(await self._executor.inventory(effects=False, types=types), types)
+            await asyncio.sleep(limits.DRIFT_CHECK_INTERVAL)
+            seconds_since_full_scan += limits.DRIFT_CHECK_INTERVAL
 
-    def _in_use(self) -> frozenset[str] | None:
+    def _types_in_use(self) -> frozenset[str] | None:
         """Return the fault types that this incarnation has injected, or None if an earlier one left faults behind."""
-        injections_by_run = [self._executor.uses(run) for run in self._executor.unfinished()]
+        injections_by_run = [self._executor.injections(run) for run in self._executor.unfinished_runs()]
         if not all(injections_by_run):
             return None
         return frozenset(fault for injections in injections_by_run for fault, _ in injections)
 
-    def take(self, faults: tuple[SeenFault, ...], types: frozenset[str] | None = None) -> None:
+    def record_scan(self, faults: tuple[ObservedFault, ...], types: frozenset[str] | None = None) -> None:
         """Record the faults found by a scan of these types, or of all types if `types` is None."""
-        faults_by_type: dict[str, list[SeenFault]] = {}
+        faults_by_type: dict[str, list[ObservedFault]] = {}
         for fault in faults:
             faults_by_type.setdefault(fault.fault, []).append(fault)
-        has_lease = self._lease_runs()
-        mismatches = set[_Place]()
-        orphans = set[_Place]()
-        scanned_types = self._seen.keys() | faults_by_type.keys() if types is None else types
+        has_lease = self._has_lease()
+        mismatches = set[_FaultKey]()
+        orphans = set[_FaultKey]()
+        scanned_types = self._faults_by_type.keys() | faults_by_type.keys() if types is None else types
         for fault_type in scanned_types:
             mismatched = {
                 (fault.run, fault.target, fault.mark)
                 for fault in faults_by_type.get(fault_type, ())
-                if not _agrees(fault)
+                if not _matches_journal(fault)
             }
             orphaned = {
                 (fault.run, fault.target, fault_type)
@@ -84,14 +84,14 @@ class FaultLooks:
             orphans |= orphaned & self._orphans.get(fault_type, set())
             self._mismatches[fault_type] = mismatched
             self._orphans[fault_type] = orphaned
-        self._seen = faults_by_type
-        self.newest = FaultLook(faults, tuple(sorted(mark for _, _, mark in mismatches)), len(orphans))
+        self._faults_by_type = faults_by_type
+        self.latest = DriftReport(faults, tuple(sorted(mark for _, _, mark in mismatches)), len(orphans))
 
 
-def _agrees(fault: SeenFault) -> bool:
-    return fault.mark in ("", SeenFault.DORMANT)
+def _matches_journal(fault: ObservedFault) -> bool:
+    return fault.mark in ("", ObservedFault.DORMANT)
 
 
-def _is_orphan(fault: SeenFault, has_lease: bool) -> bool:
-    is_active = fault.mark in ("", SeenFault.LEFT_OVER)
+def _is_orphan(fault: ObservedFault, has_lease: bool) -> bool:
+    is_active = fault.mark in ("", ObservedFault.LEFT_OVER)
     return is_active and (not fault.journal or (fault.origin == "task" and not has_lease))

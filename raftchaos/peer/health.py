@@ -11,18 +11,18 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.analytics.recording.readings import Machine
+from raftchaos.analytics.recording.readings import HostSampler
 from raftchaos.clock import Clock
-from raftchaos.core.measures.cells import totals
-from raftchaos.core.measures.health_spans import HealthReading, HealthSpans
+from raftchaos.core.measures.cells import decode_totals
+from raftchaos.core.measures.health_spans import HealthReading, HealthTracker
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.events import Event, EventType
-from raftchaos.model.runs import ENDED, RunStatus
+from raftchaos.model.runs import ENDED_RUN_STATUSES, RunStatus
 
-_REVERTS_RECENT: Final = 3600.0  # Older reverts do not affect the score.
+_REVERT_HISTORY_SECONDS: Final = 3600.0  # Older reverts do not affect the score.
 
 LOGGER = logging.getLogger(__name__)
-_ENDED = frozenset(map(str, ENDED))
+_ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 
 
 class NodeHealth:
@@ -41,50 +41,50 @@ class NodeHealth:
         self._clock = clock
         self._analyst = analyst
         self._reverting = reverting
-        self._machine = Machine(folder)
-        self._fullness = math.nan
-        self._usual = math.nan
-        self._spans = HealthSpans(node)
-        self._due = clock.boot() + limits.HEALTH_SPAN
-        self._on: set[str] = set()
-        self._faulty = False  # Whether any run was active during the current span.
-        self._late: set[str] = set()  # The active runs whose revert has failed at least once.
+        self._machine = HostSampler(folder)
+        self._saturation = math.nan
+        self._baseline_latency = math.nan
+        self._spans = HealthTracker(node)
+        self._span_ends_at = clock.boot() + limits.HEALTH_SAMPLE_SECONDS
+        self._active_runs: set[str] = set()
+        self._fault_in_span = False  # Whether any run was active during the current span.
+        self._retried_reverts: set[str] = set()  # The active runs whose revert has failed at least once.
         # The end time of each, and whether it had trouble.
         self._reverts: deque[tuple[float, bool]] = deque()
 
     @property
-    def reading(self) -> HealthReading:
+    def sample(self) -> HealthReading:
         """The latest health sample for the leader."""
         return self._spans.reading
 
     def score(self, *, unexplained: bool = False) -> HealthScore | None:
         """Return the score of the last minute, or None without data. `unexplained` excludes spans with faults."""
-        spans = self._spans.unexplained() if unexplained else self._spans
-        return spans.score(self._usual, self._others())
+        spans = self._spans.without_faults() if unexplained else self._spans
+        return spans.score(self._baseline_latency, self._non_traffic_inputs())
 
     def forget(self, run: str) -> None:
         """Forget a run that has ended with an unknown outcome."""
-        self._on.discard(run)
-        self._late.discard(run)
+        self._active_runs.discard(run)
+        self._retried_reverts.discard(run)
 
-    def take(self, bucket: bytes) -> None:
+    def on_bucket(self, bucket: bytes) -> None:
         """Record one second of proxy traffic. Raises `UsageError` if the bucket is invalid."""
-        self._spans.add(totals(bucket))
+        self._spans.add(decode_totals(bucket))
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Close the current span if it is over. Call this about once per second."""
         now = self._clock.boot()
-        self._late |= set(self._reverting()) & self._on
-        if now < self._due:
+        self._retried_reverts |= set(self._reverting()) & self._active_runs
+        if now < self._span_ends_at:
             return
-        self._due = now + limits.HEALTH_SPAN
-        self._fullness = self._read()
-        baseline_latency = self._analyst.report.usual
-        self._usual = self._usual if math.isnan(baseline_latency) else baseline_latency
-        while self._reverts and now - self._reverts[0][0] > _REVERTS_RECENT:
+        self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
+        self._saturation = self._read_saturation()
+        baseline_latency = self._analyst.report.usual_latency_ms
+        self._baseline_latency = self._baseline_latency if math.isnan(baseline_latency) else baseline_latency
+        while self._reverts and now - self._reverts[0][0] > _REVERT_HISTORY_SECONDS:
             self._reverts.popleft()
-        self._spans.close(self._usual, self._others(), fault_active=self._faulty)
-        self._faulty = bool(self._on)
+        self._spans.close_span(self._baseline_latency, self._non_traffic_inputs(), fault_active=self._fault_in_span)
+        self._fault_in_span = bool(self._active_runs)
 
     def on_event(self, event: Event) -> None:
         """Track the runs of this node, and ignore all other events."""
@@ -92,15 +92,15 @@ class NodeHealth:
             return
         status = str(event.data["to"])
         if status == RunStatus.ACTIVE:
-            self._on.add(event.run)
-            self._faulty = True
-        elif status in _ENDED and event.run in self._on:
-            self._on.discard(event.run)
-            had_trouble = status == RunStatus.REVERT_FAILED or event.run in self._late
-            self._late.discard(event.run)
+            self._active_runs.add(event.run)
+            self._fault_in_span = True
+        elif status in _ENDED_STATUSES and event.run in self._active_runs:
+            self._active_runs.discard(event.run)
+            had_trouble = status == RunStatus.REVERT_FAILED or event.run in self._retried_reverts
+            self._retried_reverts.discard(event.run)
             self._reverts.append((self._clock.boot(), had_trouble))
 
-    def _read(self) -> float:
+    def _read_saturation(self) -> float:
         """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""
         try:
             utilization = self._machine.read()
@@ -109,11 +109,11 @@ class NodeHealth:
             return math.nan
         return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
 
-    def _others(self) -> dict[str, float]:
-        troubled = sum(1 for _, had_trouble in self._reverts if had_trouble) + len(self._late)
-        reverts = len(self._reverts) + len(self._late)
+    def _non_traffic_inputs(self) -> dict[str, float]:
+        troubled = sum(1 for _, had_trouble in self._reverts if had_trouble) + len(self._retried_reverts)
+        reverts = len(self._reverts) + len(self._retried_reverts)
         return {
-            "saturation": self._fullness,
-            "anomalies": self._analyst.report.unexpected,
+            "saturation": self._saturation,
+            "anomalies": self._analyst.report.max_unexpected_severity,
             "revert": troubled / reverts if reverts else math.nan,
         }

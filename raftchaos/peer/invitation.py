@@ -10,27 +10,27 @@ from raftchaos.address import DEFAULT_API, is_loopback, parse_address
 from raftchaos.config import PeerSettings, join_command
 from raftchaos.core.services import PeerServices
 from raftchaos.errors import NoQuorum, OutcomeUnknown, Refused
-from raftchaos.peer.membership import advertised
+from raftchaos.peer.membership import advertised_address
 
-_AGAIN: Final = 0.2
+_RETRY_INTERVAL_SECONDS: Final = 0.2
 
 
-async def invitation(services: PeerServices, settings: PeerSettings) -> str:
+async def startup_message(services: PeerServices, settings: PeerSettings) -> str:
     """Return the command with which other peers can join, once the cluster can create a join token.
 
     A peer that listens only on loopback lists its proxies instead, because its user is unlikely to want a cluster.
     """
-    address = advertised(settings.listen, settings.advertise)
+    address = advertised_address(settings.listen, settings.advertise)
     if is_loopback(parse_address(address, what="the address of this peer")[0]):
         proxies = "".join(f"{name} \N{RIGHTWARDS ARROW} {listen}, " for name, listen, *_ in settings.proxies)
         peer_option = "" if address == DEFAULT_API else f" --peer {address}"
         return f"\nready: {proxies}console: `raftchaos console{peer_option}`\n"
     while True:
         try:
-            issued = await services.access.create_join_token(limits.JOIN_TOKEN_LIFE, False)
+            issued = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, False)
             break
         except (NoQuorum, OutcomeUnknown, Refused):
-            await asyncio.sleep(_AGAIN)
+            await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
     return (
         "\nTo add a peer on another machine, whose name or address is HOST (the token is valid for an hour):\n\n"
         f"  {join_command(issued.token, address)}\n\n"

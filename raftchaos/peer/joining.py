@@ -18,19 +18,19 @@ import msgspec
 from raftchaos import limits
 from raftchaos.address import format_address, is_loopback, parse_address
 from raftchaos.blocking_http import HttpEndpoint
-from raftchaos.client.http import ConnectError, Connection, NoAnswer
-from raftchaos.errors import NotFound, Refused, Unreachable, UsageError, error_of_problem
-from raftchaos.identity.certificates import fingerprint_of, pem_of, split
-from raftchaos.identity.joining import HANDSHAKE, authority_of
-from raftchaos.identity.private import check_private
-from raftchaos.identity.tls import explain, peer_context
-from raftchaos.identity.tokens import JoinToken, read_join_token
+from raftchaos.client.http import ConnectError, IncompleteResponseError, PeerConnection
+from raftchaos.errors import NotFound, Refused, Unreachable, UsageError, error_from_problem
+from raftchaos.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
+from raftchaos.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
+from raftchaos.identity.private import check_private_file
+from raftchaos.identity.tls import explain_tls_error, peer_context
+from raftchaos.identity.tokens import JoinToken, parse_join_token
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 
-_ANSWER: Final = 1024 * 1024
+_MAX_RESPONSE_BYTES: Final = 1024 * 1024
 
 
-def join_token(file: Path | None, text: str) -> JoinToken | None:
+def load_join_token(file: Path | None, text: str) -> JoinToken | None:
     """Return the join token from `file` if given, otherwise from `text`, or None if there is none.
 
     Raises:
@@ -43,8 +43,8 @@ def join_token(file: Path | None, text: str) -> JoinToken | None:
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or "it is not text"
             raise UsageError(f"{file} cannot be read: {reason}", hint="check --token-file") from None
-        check_private(file)
-    return read_join_token(text) if text else None
+        check_private_file(file)
+    return parse_join_token(text) if text else None
 
 
 def check_reachable(raft_address: str, members: Iterable[str]) -> None:
@@ -63,7 +63,7 @@ def check_reachable(raft_address: str, members: Iterable[str]) -> None:
         )
 
 
-async def ask_with_token(
+async def join_with_token(
     address: str, token: JoinToken, body: JoinBody, *, now: float, trusted: bytes = b""
 ) -> JoinAnswer:
     """Send a join request and return the response. The request goes only to servers of the token's cluster.
@@ -80,55 +80,63 @@ async def ask_with_token(
     """
     host, port = parse_address(address, what="--join")
     if trusted:
-        authority = _of_token(trusted, token)
+        authority = _find_token_authority(trusted, token)
     else:
-        authority = await authority_of(host, port, token.fingerprint, now=now)
+        authority = await fetch_pinned_ca(host, port, token.fingerprint, now=now)
     # The fingerprint identifies the cluster, so any of its peers is acceptable.
     context = peer_context(authority)
     try:
-        return await _ask(format_address(host, port), context, token, body, now)
+        return await _request_join(format_address(host, port), context, token, body, now)
     except Refused as error:
         for other_address in error.details.get("ask", ()):
             try:
-                return await _ask(str(other_address), context, token, body, now)
+                return await _request_join(str(other_address), context, token, body, now)
             except (Unreachable, NotFound):
                 continue
         raise
 
 
-def _of_token(trusted: bytes, token: JoinToken) -> bytes:
+def _find_token_authority(trusted: bytes, token: JoinToken) -> bytes:
     """Return the trusted CA that has the token's fingerprint, as PEM. Raises `Refused` if there is none."""
-    for certificate in split(trusted, "--tls-ca"):
+    for certificate in load_certificates(trusted, "--tls-ca"):
         if fingerprint_of(certificate) == token.fingerprint:
-            return pem_of(certificate)
+            return certificate_to_pem(certificate)
     raise Refused(
         f"--tls-ca has no CA with the join token's fingerprint {token.fingerprint[:16]}…",
         hint="use the CA file of the cluster's other peers",
     )
 
 
-async def _ask(address: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float) -> JoinAnswer:
+async def _request_join(
+    address: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float
+) -> JoinAnswer:
     try:
-        connection = await Connection.open(HttpEndpoint(address, context), HANDSHAKE)
+        connection = await PeerConnection.open(HttpEndpoint(address, context), HANDSHAKE_TIMEOUT_SECONDS)
     except ConnectError as error:
-        reason = explain(error.__cause__, now) or getattr(error.__cause__, "strerror", None) or "no response in time"
+        reason = (
+            explain_tls_error(error.__cause__, now)
+            or getattr(error.__cause__, "strerror", None)
+            or "no response in time"
+        )
         raise Unreachable(f"{address}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
-        proof = base64.b64encode(token.prove(connection.certificate, body.asked())).decode()
+        proof = base64.b64encode(token.sign_request(connection.certificate, body.signed_fields())).decode()
         payload = msgspec.json.encode(msgspec.structs.replace(body, token=token.id, proof=proof))
-        async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT + HANDSHAKE):
-            status = await connection.ask("POST", "/api/v1/join", {"Content-Type": "application/json"}, payload)
-            response = await connection.read(_ANSWER)
-    except (NoAnswer, TimeoutError) as error:
+        async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT + HANDSHAKE_TIMEOUT_SECONDS):
+            status = await connection.send_request(
+                "POST", "/api/v1/join", {"Content-Type": "application/json"}, payload
+            )
+            response = await connection.read(_MAX_RESPONSE_BYTES)
+    except (IncompleteResponseError, TimeoutError) as error:
         raise Unreachable(
-            f"{address} did not respond to the join request: {explain(error.__cause__, now) or error}"
+            f"{address} did not respond to the join request: {explain_tls_error(error.__cause__, now) or error}"
         ) from error
     finally:
         connection.close()
     try:
         if status < 400:
             return msgspec.json.decode(response, type=JoinAnswer)
-        problem = error_of_problem(response)
+        problem = error_from_problem(response)
     except ValueError:
         raise Unreachable(f"{address} sent an invalid response to the join request") from None
     raise problem

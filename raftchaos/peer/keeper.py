@@ -12,40 +12,46 @@ import functools
 import logging
 from typing import Final
 
-from raftchaos.agent.pauses import woken
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.pauses import wait_for_event
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
 from raftchaos.errors import RaftchaosError
-from raftchaos.identity.certificates import Authority, cluster_of, key_bytes, pem_of, split
+from raftchaos.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    cluster_of,
+    key_to_pem,
+    load_certificates,
+)
 from raftchaos.peer.identity import PeerIdentity
-from raftchaos.records.record import Message, Texts
+from raftchaos.records.record import PeerMessage, Texts
 
 LOGGER = logging.getLogger(__name__)
-TICK: Final = 1.0
-_MIN_CHECK_INTERVAL_SECONDS: Final = TICK / 10  # Lets one check cover a burst of applied commands.
+POLL_INTERVAL_SECONDS: Final = 1.0
+_MIN_CHECK_INTERVAL_SECONDS: Final = POLL_INTERVAL_SECONDS / 10  # Lets one check cover a burst of applied commands.
 
 
-class AskKey(Message, frozen=True):
+class CaKeyRequest(PeerMessage, frozen=True):
     """A voter's request for the private key of a CA."""
 
     fingerprint: str
 
 
-class Key(Message, frozen=True):
+class CaKeyResponse(PeerMessage, frozen=True):
     """The private key of a CA, as PEM."""
 
     fingerprint: str
     key: str
 
 
-class AskCertificate(Message, frozen=True):
+class CertificateRequest(PeerMessage, frozen=True):
     """A member's request for a new certificate, with a signing request as PEM."""
 
     request: str
     hosts: Texts
 
 
-class Certificate(Message, frozen=True):
+class CertificateResponse(PeerMessage, frozen=True):
     """A signed certificate followed by that of its CA, as PEM."""
 
     chain: str
@@ -53,25 +59,25 @@ class Certificate(Message, frozen=True):
 
 @functools.lru_cache(maxsize=8)  # This is called every second.
 def _cluster_of(certificate: str) -> str | None:
-    return cluster_of(split(certificate.encode())[0])
+    return cluster_of(load_certificates(certificate.encode())[0])
 
 
-class IdentityKeeper:
+class CertificateManager:
     """The background task that maintains the certificates of a peer with TLS."""
 
-    def __init__(self, identity: PeerIdentity, peer: ThisPeer) -> None:
+    def __init__(self, identity: PeerIdentity, peer: PeerContext) -> None:
         self._identity = identity
         self._peer = peer
         self._wake = asyncio.Event()
-        self._asks = False
-        self._answered = ""
-        self._problem: str | None = None
-        self._tidied = False
+        self._awaiting_certificate = False
+        self._received_chain = ""
+        self._last_problem: str | None = None
+        self._stale_keys_removed = False
         identity.contexts.revoked = lambda directory: directory in peer.state.access.revoked
-        peer.mailbox.register(AskKey, self._on_ask_key)
-        peer.mailbox.register(Key, self._on_key)
-        peer.mailbox.register(AskCertificate, self._on_ask_certificate)
-        peer.mailbox.register(Certificate, self._on_certificate)
+        peer.bus.register(CaKeyRequest, self._on_key_request)
+        peer.bus.register(CaKeyResponse, self._on_key)
+        peer.bus.register(CertificateRequest, self._on_certificate_request)
+        peer.bus.register(CertificateResponse, self._on_certificate)
         peer.log.on_applied(self._wake.set)
 
     async def run(self) -> None:
@@ -79,24 +85,24 @@ class IdentityKeeper:
         while True:
             self._wake.clear()
             try:
-                await self._look()
+                await self._reconcile()
             except Exception as error:  # noqa: BLE001 - certificates last for days, so the peer can keep running
-                self._tell(str(error) or type(error).__name__, None if _usual(error) else error)
+                self._log_problem(str(error) or type(error).__name__, None if _is_expected(error) else error)
             else:
-                self._tell(None)
+                self._log_problem(None)
             next_check_at = self._peer.clock.boot() + _MIN_CHECK_INTERVAL_SECONDS
-            await woken(self._wake, TICK)
+            await wait_for_event(self._wake, POLL_INTERVAL_SECONDS)
             await asyncio.sleep(max(0.0, next_check_at - self._peer.clock.boot()))
 
-    def _tell(self, problem: str | None, unexpected: BaseException | None = None) -> None:
+    def _log_problem(self, problem: str | None, unexpected: BaseException | None = None) -> None:
         """Log a problem unless it is the same as the last one. An `unexpected` error is logged with its traceback."""
-        if problem and problem != self._problem:
+        if problem and problem != self._last_problem:
             LOGGER.warning("a problem with this peer's certificates: %s", problem, exc_info=unexpected)
-        self._problem = problem
+        self._last_problem = problem
 
-    async def _look(self) -> None:
-        if self._identity.own_ca:
-            await asyncio.to_thread(self._identity.reload_changed)
+    async def _reconcile(self) -> None:
+        if self._identity.uses_external_ca:
+            await asyncio.to_thread(self._identity.reload_if_changed)
             return
         if not self._peer.log.status().ready:
             # The replicated state is still older than the files, so it must not overwrite them.
@@ -104,34 +110,34 @@ class IdentityKeeper:
                 await self._renew(self._identity.fingerprint)
             return
         access = self._peer.state.access
-        if not self._ours():
-            await self._found()
+        if not self._state_has_cluster_ca():
+            await self._publish_first_ca()
             return
         trusted = {fingerprint: authority.certificate for fingerprint, authority in access.authorities.items()}
-        if not self._identity.trusts(trusted) and await asyncio.to_thread(self._identity.trust, trusted):
+        if not self._identity.trusts_exactly(trusted) and await asyncio.to_thread(self._identity.set_trusted, trusted):
             LOGGER.info("trusts the CAs %s", ", ".join(fingerprint[:16] for fingerprint in trusted))
-        if not self._tidied:  # An earlier start may have left the key of a CA that was never trusted.
-            self._identity.folder.keep_keys(self._identity.folder.authorities())
-            self._tidied = True
+        if not self._stale_keys_removed:  # An earlier start may have left the key of a CA that was never trusted.
+            self._identity.folder.prune_authority_keys(self._identity.folder.authorities())
+            self._stale_keys_removed = True
         missing_keys = self._fetch_keys(list(trusted))
         if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
             await self._renew(access.signer)
         await self._report(missing_keys)
         if self._peer.log.status().leader_ready and len(trusted) > 1:
-            await self._rotate()
+            await self._advance_rotation()
 
     # ---- The first CA
 
-    def _ours(self) -> bool:
+    def _state_has_cluster_ca(self) -> bool:
         """Return whether the replicated state contains a CA of this cluster."""
         authorities = self._peer.state.access.authorities
         return any(_cluster_of(authority.certificate) == self._identity.cluster for authority in authorities.values())
 
-    async def _found(self) -> None:
+    async def _publish_first_ca(self) -> None:
         """Propose the CA that this peer created, once it leads."""
         authority = self._identity.signer()
         if authority is not None and self._peer.log.status().leader_ready:
-            certificate = pem_of(authority.certificate).decode()
+            certificate = certificate_to_pem(authority.certificate).decode()
             await self._propose(TrustAuthority(authority.fingerprint, certificate, only=True))
 
     # ---- CA keys, which only voters receive, and only over Raft connections
@@ -139,34 +145,34 @@ class IdentityKeeper:
     def _fetch_keys(self, trusted: list[str]) -> list[str]:
         """Request the CA keys that this voter lacks, and return their fingerprints. A non-voter deletes its keys."""
         if self._identity.name not in self._peer.log.status().quorum.voters:
-            self._identity.folder.keep_keys()
+            self._identity.folder.prune_authority_keys()
             return []
         missing_keys = [fingerprint for fingerprint in trusted if self._identity.signer(fingerprint) is None]
         for fingerprint in missing_keys:
-            self._ask_others(AskKey(fingerprint))
+            self._broadcast(CaKeyRequest(fingerprint))
         return missing_keys
 
-    def _ask_others(self, message: Message) -> None:
+    def _broadcast(self, message: PeerMessage) -> None:
         for name in self._peer.log.status().quorum.reachable:
             if name != self._identity.name:
-                self._peer.mailbox.send(name, message)
+                self._peer.bus.send(name, message)
 
-    def _on_ask_key(self, sender: str, request: AskKey) -> None:
-        if sender not in self._peer.log.status().quorum.voters or self._identity.own_ca:
+    def _on_key_request(self, sender: str, request: CaKeyRequest) -> None:
+        if sender not in self._peer.log.status().quorum.voters or self._identity.uses_external_ca:
             LOGGER.warning("%s requested the CA's key, but is not a voter: refused", sender)
             return
         authority = self._identity.signer(request.fingerprint)
         if authority is not None:
-            self._peer.mailbox.send(sender, Key(authority.fingerprint, key_bytes(authority.key).decode()))
+            self._peer.bus.send(sender, CaKeyResponse(authority.fingerprint, key_to_pem(authority.key).decode()))
 
-    def _on_key(self, sender: str, response: Key) -> None:
+    def _on_key(self, sender: str, response: CaKeyResponse) -> None:
         fingerprint = response.fingerprint
         trusted_ca = self._peer.state.access.authorities.get(fingerprint)
-        if trusted_ca is None or self._identity.own_ca or self._identity.signer(fingerprint) is not None:
+        if trusted_ca is None or self._identity.uses_external_ca or self._identity.signer(fingerprint) is not None:
             return
         try:
-            certificate = split(trusted_ca.certificate.encode())[0]
-            authority = Authority.load(certificate, response.key.encode(), f"the response of {sender}")
+            certificate = load_certificates(trusted_ca.certificate.encode())[0]
+            authority = CertificateAuthority.load(certificate, response.key.encode(), f"the response of {sender}")
             self._identity.folder.write_authority(authority)
         except RaftchaosError as error:
             LOGGER.warning("cannot use the CA's key from %s: %s", sender, error)
@@ -180,39 +186,39 @@ class IdentityKeeper:
         authority = self._identity.signer(signer)
         if authority is not None:
             await asyncio.to_thread(self._identity.renew, authority)
-        elif self._answered:
-            chain = self._answered
-            self._answered = ""
-            await asyncio.to_thread(self._identity.take, chain)
+        elif self._received_chain:
+            chain = self._received_chain
+            self._received_chain = ""
+            await asyncio.to_thread(self._identity.install_certificate, chain)
             LOGGER.info("received a new certificate")
         else:
-            self._asks = True
-            self._ask_others(AskCertificate(self._identity.request(), tuple(self._identity.hosts)))
+            self._awaiting_certificate = True
+            self._broadcast(CertificateRequest(self._identity.certificate_request(), tuple(self._identity.hosts)))
 
-    def _on_ask_certificate(self, sender: str, request: AskCertificate) -> None:
+    def _on_certificate_request(self, sender: str, request: CertificateRequest) -> None:
         """Sign a member's certificate. Its identity comes from the connection, not from the request."""
         node = self._peer.state.nodes.get(sender)
         authority = self._identity.signer(self._peer.state.access.signer)
-        if node is None or authority is None or self._identity.own_ca:
+        if node is None or authority is None or self._identity.uses_external_ca:
             return
         try:
             chain = self._identity.sign(authority, request.request, sender, node.directory, request.hosts)
         except RaftchaosError as error:
             LOGGER.warning("cannot sign a certificate for %s: %s", sender, error)
             return
-        self._peer.mailbox.send(sender, Certificate(chain))
+        self._peer.bus.send(sender, CertificateResponse(chain))
 
-    def _on_certificate(self, sender: str, response: Certificate) -> None:
+    def _on_certificate(self, sender: str, response: CertificateResponse) -> None:
         """Accept the first valid certificate. Several peers may respond, and some of them late."""
-        if not self._asks:
+        if not self._awaiting_certificate:
             return
         try:
-            self._identity.check(response.chain, self._identity.folder.authorities())
+            self._identity.verify_chain(response.chain, self._identity.folder.authorities())
         except RaftchaosError as error:
             LOGGER.warning("cannot use the certificate from %s: %s", sender, error)
             return
-        self._asks = False
-        self._answered = response.chain
+        self._awaiting_certificate = False
+        self._received_chain = response.chain
         self._wake.set()
 
     async def _report(self, missing_keys: list[str]) -> None:
@@ -228,7 +234,7 @@ class IdentityKeeper:
 
     # ---- CA rotation
 
-    async def _rotate(self) -> None:
+    async def _advance_rotation(self) -> None:
         state = self._peer.state
         access = state.access
         newest = list(access.authorities)[-1]
@@ -247,5 +253,5 @@ class IdentityKeeper:
             LOGGER.debug("%s was declined: %s", command.kind, outcome.result.get("error"))
 
 
-def _usual(error: Exception) -> bool:
+def _is_expected(error: Exception) -> bool:
     return isinstance(error, RaftchaosError | OSError)

@@ -8,11 +8,11 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.kubernetes.records import revert_for_others
-from raftchaos.kubernetes import NODE_LABEL, Kubernetes, server_of_pod
+from raftchaos.faults.kubernetes.records import revert_for_lost_nodes as revert_for_others
+from raftchaos.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
 from raftchaos.model.nodes import Node, NodeStatus
 
-_LOOK: Final = 10.0
+_POLL_INTERVAL_SECONDS: Final = 10.0
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +29,7 @@ async def revert_for_lost_nodes(
             have returned with new faults.
     """
     while True:
-        await asyncio.sleep(_LOOK)
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         if not has_lease():
             continue
         registry = nodes()
@@ -50,4 +50,4 @@ async def revert_for_lost_nodes(
 
 
 def _revert(live_nodes: set[str]) -> dict[str, str]:
-    return revert_for_others(Kubernetes(server_of_pod()), lambda node: node not in live_nodes)
+    return revert_for_others(Kubernetes(in_cluster_url()), lambda node: node not in live_nodes)

@@ -23,15 +23,15 @@ from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server import reading
-from raftchaos.peer.assembly import Assembly
-from raftchaos.peer.ending import first_error
+from raftchaos.peer.assembly import Peer
+from raftchaos.peer.ending import await_unwrapped
 from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.membership import open_replica
-from raftchaos.subprocesses.starting import event_loop
+from raftchaos.subprocesses.starting import new_event_loop
 
-_DESCRIPTORS: Final = 4_096  # Enough for three full HTTP ports, handshakes, and all nodes.
+_MIN_FILE_DESCRIPTORS: Final = 4_096  # Enough for three full HTTP ports, handshakes, and all nodes.
 
-_YOUNG: Final = 10_000  # A burst of requests creates thousands of objects, and reference counting frees most.
+_GC_THRESHOLD: Final = 10_000  # A burst of requests creates thousands of objects, and reference counting frees most.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -51,70 +51,70 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
     if eager:
         reading.prepare()
     packages.load()
-    _take_descriptors()
+    _raise_descriptor_limit()
     if settings.insecure:
         LOGGER.warning(
             "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
         )
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         runner.run(_run(settings, directory, token_text, eager=eager))
 
 
-def _take_descriptors() -> None:
+def _raise_descriptor_limit() -> None:
     """Raise the open-file limit, often 1024, so that busy ports leave descriptors for Raft and for files."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft < _DESCRIPTORS:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, _DESCRIPTORS), hard))
+    if soft < _MIN_FILE_DESCRIPTORS:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, _MIN_FILE_DESCRIPTORS), hard))
 
 
-class _Asked(Exception):
+class _StopRequestedError(Exception):
     """A shutdown was requested before the peer had finished starting."""
 
 
 async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, eager: bool) -> None:
     stop_requested = asyncio.Event()
-    _listen_to_signals(stop_requested)
+    _install_signal_handlers(stop_requested)
     clock = SystemClock()
     try:
-        identity = directory.begin(settings.name, clock)
+        identity = directory.begin_incarnation(settings.name, clock)
         keys = None
         if not settings.insecure:
             keys = PeerIdentity(settings, directory.path, identity.directory, clock, token_text)
         machine = ReplicatedState()
         log_clock = LogClock(clock, machine)
-        replica = await _unless(stop_requested, open_replica(settings, directory, machine, keys, log_clock))
-        peer = Assembly(settings, directory, replica, machine, clock, log_clock, keys)
+        replica = await _run_unless_stopped(stop_requested, open_replica(settings, directory, machine, keys, log_clock))
+        peer = Peer(settings, directory, replica, machine, clock, log_clock, keys)
         if eager:
-            peer.observation.probes.prepare()
-        await _live(settings, peer, stop_requested)
-    except _Asked:
+            peer.monitoring.probes.prestart()
+        await _serve(settings, peer, stop_requested)
+    except _StopRequestedError:
         LOGGER.info("%s was ended before it had started", settings.name)
 
 
-def _listen_to_signals(stop_requested: asyncio.Event) -> None:
+def _install_signal_handlers(stop_requested: asyncio.Event) -> None:
     def on_signal(number: signal.Signals) -> None:
         LOGGER.info("%s: ending", number.name)
         if not stop_requested.is_set():
-            _end_in_time()
+            _set_shutdown_deadline()
         stop_requested.set()
 
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
 
 
-def _end_in_time() -> None:
+def _set_shutdown_deadline() -> None:
     """Have the kernel kill this process if the shutdown hangs. The reaper then reverts the remaining faults."""
-    signal.alarm(limits.ENDING)
+    signal.alarm(limits.SHUTDOWN_TIMEOUT)
 
 
-async def _unless(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
+async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine, or cancel it and raise `_StopRequestedError` on a shutdown request."""
     task = asyncio.create_task(coroutine)
     stop_waiter = asyncio.create_task(stop_requested.wait())
     try:
         await asyncio.wait((task, stop_waiter), return_when=asyncio.FIRST_COMPLETED)
         if not task.done():
-            raise _Asked
+            raise _StopRequestedError
         return task.result()
     finally:
         task.cancel()
@@ -122,20 +122,20 @@ async def _unless(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, 
         await asyncio.wait((task, stop_waiter))
 
 
-async def _live(settings: PeerSettings, peer: Assembly, stop_requested: asyncio.Event) -> None:
+async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Event) -> None:
     try:
-        await _unless(stop_requested, peer.start())
+        await _run_unless_stopped(stop_requested, peer.start())
     except BaseException:
-        await peer.close(with_proxies=peer.started_proxies)
+        await peer.close(with_proxies=peer.started_proxy_process)
         raise
     gc.collect()
     gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
-    gc.set_threshold(_YOUNG)
+    gc.set_threshold(_GC_THRESHOLD)
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
     running = asyncio.create_task(peer.run())
     crashed = False
     try:
-        await peer.ending.wait(running, stop_requested)
+        await peer.shutdown_monitor.wait(running, stop_requested)
     except RaftchaosError:
         raise
     except BaseException:
@@ -143,20 +143,20 @@ async def _live(settings: PeerSettings, peer: Assembly, stop_requested: asyncio.
         raise
     finally:
         try:
-            await _end(peer, running)
+            await _shut_down(peer, running)
         finally:
             await peer.close(with_proxies=not crashed)
     LOGGER.info("%s has ended", settings.name)
 
 
-async def _end(peer: Assembly, running: asyncio.Task[None]) -> None:
-    _end_in_time()
+async def _shut_down(peer: Peer, running: asyncio.Task[None]) -> None:
+    _set_shutdown_deadline()
     if not running.done():
         with contextlib.suppress(TimeoutError, RaftchaosError):
             await peer.stop()
-            for warning in await peer.proxies.missed(peer.registration.called.names):
+            for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
                 LOGGER.warning("%s", warning)
         running.cancel()
         # The peer is stopping for another reason, and that one is reported.
         with contextlib.suppress(asyncio.CancelledError, RaftchaosError):
-            await first_error(running)
+            await await_unwrapped(running)

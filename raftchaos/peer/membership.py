@@ -14,7 +14,7 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.address import format_address, parse_address
-from raftchaos.agent.data_directory import DataDirectory, Identity
+from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.agent.listening import listen_on
 from raftchaos.client import Client
 from raftchaos.client.ways import Credentials
@@ -22,18 +22,18 @@ from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core import releases
-from raftchaos.core.interfaces import Outcome
+from raftchaos.core.interfaces import ProposalResult
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachable, UsageError
-from raftchaos.identity.local import socket_of
+from raftchaos.identity.local import find_socket
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 from raftchaos.model.nodes import Node
 from raftchaos.peer.identity import PeerIdentity
-from raftchaos.peer.joining import ask_with_token
+from raftchaos.peer.joining import join_with_token
 
-_JOIN_RETRY: Final = 3.0  # A peer that has not been admitted by then asks again.
-_JOIN_START: Final = 10.0  # How long to wait for the socket of a peer on the same machine.
-_JOIN_TIMEOUT: Final = 60.0  # A peer that is not a member by then exits with an error.
+_JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
+_LOCAL_PEER_STARTUP_SECONDS: Final = 10.0  # How long to wait for the socket of a peer on the same machine.
+_JOIN_TIMEOUT_SECONDS: Final = 60.0  # A peer that is not a member by then exits with an error.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -65,7 +65,9 @@ class PeerReplica(Replica):
         if is_forgotten and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
             self.report_data_loss(f"{peer} knows of a later incarnation than its data directory does")
 
-    async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
+    async def propose(
+        self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
+    ) -> ProposalResult:
         """Propose a command and wait for its outcome. Raises `Refused` if some node's release does not know it."""
         releases.check(command, self.nodes())
         started_at = time.perf_counter()
@@ -83,7 +85,7 @@ class PeerReplica(Replica):
         return super().propose_as_leader(request_id, command, term)
 
 
-def advertised(address: str, host: str | None) -> str:
+def advertised_address(address: str, host: str | None) -> str:
     """Return the address under which other peers reach a listener: `address`, with `host` substituted if given."""
     listen_host, port = parse_address(address, what="an address")
     return format_address(host or listen_host, port)
@@ -114,10 +116,10 @@ async def open_replica(
                 "to join another cluster it needs an empty data directory"
             )
             LOGGER.info(message, directory.path)
-        replica = PeerReplica.open(_config(settings, directory, identity.cluster, keys), machine, clock=clock)
+        replica = PeerReplica.open(_replica_config(settings, directory, identity.cluster, keys), machine, clock=clock)
     elif settings.join is not None:
-        answer = await _ask_to_join(settings, identity, keys)
-        config = _config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, keys)
+        answer = await _request_join(settings, identity, keys)
+        config = _replica_config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, keys)
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
     elif settings.observer:
         raise UsageError(
@@ -126,10 +128,10 @@ async def open_replica(
     else:
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         if keys is not None:
-            keys.found(cluster)
-        replica = PeerReplica.create(_config(settings, directory, cluster, keys), machine, clock=clock)
+            keys.found_cluster(cluster)
+        replica = PeerReplica.create(_replica_config(settings, directory, cluster, keys), machine, clock=clock)
         LOGGER.info("founded the cluster %s", cluster)
-    directory.become_member()
+    directory.mark_raft_files_created()
     return replica
 
 
@@ -145,26 +147,26 @@ async def wait_for_membership(
     identity = directory.identity
     assert identity is not None
     try:
-        async with asyncio.timeout(None if identity.voted else _JOIN_TIMEOUT):
-            while not is_let_in(replica, identity):
+        async with asyncio.timeout(None if identity.voted else _JOIN_TIMEOUT_SECONDS):
+            while not is_admitted(replica, identity):
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_JOIN_RETRY):
-                        await replica.waiters.until(lambda: is_let_in(replica, identity))
+                    async with asyncio.timeout(_JOIN_RETRY_SECONDS):
+                        await replica.waiters.until(lambda: is_admitted(replica, identity))
                 if identity.voted:
                     _check_removed(replica)
-                elif not is_let_in(replica, identity) and settings.join is not None:
+                elif not is_admitted(replica, identity) and settings.join is not None:
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
-                        await _ask_to_join(settings, identity, keys)
+                        await _request_join(settings, identity, keys)
     except TimeoutError:
         advice = "start it again" if settings.join is not None else "start it with --join HOST:PORT of one of them"
         raise NoQuorum(
-            f"{settings.name} did not become a member of the cluster within {_JOIN_TIMEOUT:g} s",
+            f"{settings.name} did not become a member of the cluster within {_JOIN_TIMEOUT_SECONDS:g} s",
             hint=f"check that the other peers can reach its Raft address, then {advice}",
         ) from None
-    directory.let_in()
+    directory.mark_admitted()
 
 
-def is_let_in(replica: PeerReplica, identity: Identity) -> bool:
+def is_admitted(replica: PeerReplica, identity: StoredIdentity) -> bool:
     """Return whether this peer is a member.
 
     A new peer first replays the old log, in which another peer may have had the same name. Its membership therefore
@@ -178,7 +180,7 @@ def is_let_in(replica: PeerReplica, identity: Identity) -> bool:
     return node is not None and node.directory == identity.directory
 
 
-def removed(name: str) -> Refused:
+def removed_error(name: str) -> Refused:
     """Return the error that stops a peer that has been removed from the cluster."""
     return Refused(
         f"{name} was removed from the cluster",
@@ -189,10 +191,10 @@ def removed(name: str) -> Refused:
 def _check_removed(replica: PeerReplica) -> None:
     """Raise `Refused` if both this peer's log and a majority of voters say that it is not a member."""
     if not replica.is_member and replica.refused:
-        raise removed(replica.name)
+        raise removed_error(replica.name)
 
 
-async def _ask_to_join(settings: PeerSettings, identity: Identity, keys: PeerIdentity | None) -> JoinAnswer:
+async def _request_join(settings: PeerSettings, identity: StoredIdentity, keys: PeerIdentity | None) -> JoinAnswer:
     """Send a join request and return the response. With `keys`, also install the certificate in the response.
 
     Raises:
@@ -202,25 +204,25 @@ async def _ask_to_join(settings: PeerSettings, identity: Identity, keys: PeerIde
     body = JoinBody(
         name=settings.name,
         directory=identity.directory,
-        raft_address=advertised(settings.raft_listen, settings.advertise),
-        api_address=advertised(settings.listen, settings.advertise),
+        raft_address=advertised_address(settings.raft_listen, settings.advertise),
+        api_address=advertised_address(settings.listen, settings.advertise),
         version=VERSION,
         observer=settings.observer,
         hosts=tuple(keys.hosts) if keys is not None else (),
-        request=keys.request() if keys is not None and not keys.own_ca else "",
+        request=keys.certificate_request() if keys is not None and not keys.uses_external_ca else "",
     )
     if keys is None:
         async with Client([settings.join], credentials=Credentials(insecure=True)) as client:
             return await client.join(body)
     token = keys.join_token()
     if token is not None:
-        answer = await ask_with_token(settings.join, token, body, now=keys.now(), trusted=keys.own_authorities())
+        answer = await join_with_token(settings.join, token, body, now=keys.now(), trusted=keys.external_authorities())
     else:
         # Only the Unix socket is safe, because another user's program may have taken the port.
         socket_only = Credentials(socket=await _find_socket(settings.join))
         async with Client([settings.join], credentials=socket_only) as client:
             answer = await client.join(body)
-    keys.joined(answer.cluster, answer.certificate, answer.authorities)
+    keys.accept_join(answer.cluster, answer.certificate, answer.authorities)
     return answer
 
 
@@ -233,12 +235,12 @@ async def _find_socket(address: str) -> Path:
     """
     hint = "`raftchaos token create --join` on the machine of one of its peers prints the command to type here"
     host, _ = parse_address(address, what="--join")
-    if socket_of(address) is None and host not in ("localhost", "127.0.0.1", "::1"):
+    if find_socket(address) is None and host not in ("localhost", "127.0.0.1", "::1"):
         raise Refused(f"found no join token for the cluster at {address}", hint=hint)
     try:
-        async with asyncio.timeout(_JOIN_START):
-            while (path := socket_of(address)) is None:  # noqa: ASYNC110 - another process creates the file
-                await asyncio.sleep(limits.CONTROL_RETRY)
+        async with asyncio.timeout(_LOCAL_PEER_STARTUP_SECONDS):
+            while (path := find_socket(address)) is None:  # noqa: ASYNC110 - another process creates the file
+                await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
             return path
     except TimeoutError:
         raise Unreachable(f"found no peer of this user at {address}, and no join token", hint=hint) from None
@@ -256,7 +258,9 @@ def _check_ports(settings: PeerSettings, *, proxies: bool) -> None:
         listen_on(address).close()
 
 
-def _config(settings: PeerSettings, directory: DataDirectory, cluster: str, keys: PeerIdentity | None) -> ReplicaConfig:
+def _replica_config(
+    settings: PeerSettings, directory: DataDirectory, cluster: str, keys: PeerIdentity | None
+) -> ReplicaConfig:
     identity = directory.identity
     assert identity is not None
     return ReplicaConfig(
@@ -264,9 +268,9 @@ def _config(settings: PeerSettings, directory: DataDirectory, cluster: str, keys
         cluster_id=cluster,
         directory_id=identity.directory,
         incarnation=identity.incarnation,
-        previous_incarnation=directory.previous,
+        previous_incarnation=directory.previous_incarnation,
         data_dir=directory.path,
         listen=settings.raft_listen,
-        advertise=advertised(settings.raft_listen, settings.advertise),
+        advertise=advertised_address(settings.raft_listen, settings.advertise),
         tls=keys.contexts if keys is not None else None,
     )

@@ -9,36 +9,36 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any
 
-from raftchaos.agent.hooks import Hooks
-from raftchaos.agent.observer import Observer
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.hooks import HookRunner
+from raftchaos.agent.observer import SampleReporter
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.model.events import Event
 from raftchaos.model.runs import RunId
 from raftchaos.peer.health import NodeHealth
-from raftchaos.peer.questions import Questions
-from raftchaos.peer.recorder import Recorder
-from raftchaos.peer.task_files import TaskFiles
-from raftchaos.probes.asking import Allowed
+from raftchaos.peer.questions import ProbeMultiplexer
+from raftchaos.peer.recorder import AnalyticsFeed
+from raftchaos.peer.task_files import ReportStore
+from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess
-from raftchaos.proxy.process import ProxyProcess
-from raftchaos.telemetry.counts import Counts
+from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.live_events import LiveEvents
 
 
-class Observation:
+class Monitoring:
     """The main process's side of probes, loads, hooks, health and analytics."""
 
     def __init__(
         self,
         settings: PeerSettings,
-        peer: ThisPeer,
+        peer: PeerContext,
         clock: Clock,
-        counts: Counts,
-        proxy: ProxyProcess,
+        counts: PeerCounters,
+        proxy: ProxySupervisor,
         *,
         reverting: Callable[[], Sequence[str]],
         on_bucket: Callable[[bytes], None],
@@ -51,58 +51,66 @@ class Observation:
         """
         data_dir = settings.data_dir
         self._peer = peer
-        self._also = on_bucket
+        self._bucket_listener = on_bucket
         self._live_events = LiveEvents(counts)
         self.analyst = AnalystProcess(data_dir, settings.name, clock)
         self.health = NodeHealth(settings.name, data_dir, clock=clock, analyst=self.analyst, reverting=reverting)
-        permissions = _allowed(settings)
-        self.probes = ProbeProcess(clock, permissions, self._on_answer)
-        self.questions = Questions(self.probes.ask)
-        self._hooks = Hooks(peer, partial(self.questions.want, "hooks"))
-        self.recorder = Recorder(self.analyst, self.health, proxy, settings.name)
-        self.load = LoadProcess(clock, permissions, self.recorder.on_load)
-        self._observer = Observer(
+        permissions = _probe_permissions(settings)
+        self.probes = ProbeProcess(clock, permissions, self._on_probe_result)
+        self.probe_multiplexer = ProbeMultiplexer(self.probes.set_probes)
+        self._hooks = HookRunner(peer, partial(self.probe_multiplexer.set_probes, "hooks"))
+        self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
+        self.load = LoadProcess(clock, permissions, self.analytics_feed.on_load)
+        self._sample_reporter = SampleReporter(
             peer,
-            set_probes=partial(self.questions.want, "steady states"),
-            set_loads=self.load.send,
-            set_write_audits=self.load.keep,
-            latest_health=lambda: self.health.reading,
-            latest_analysis=self.analyst.findings,
+            set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
+            set_loads=self.load.set_loads,
+            set_write_audits=self.load.set_audits,
+            latest_health=lambda: self.health.sample,
+            latest_analysis=self.analyst.request_report,
         )
-        self.load.on_tally = self._observer.tallied
-        self.task_files = TaskFiles(data_dir / "reports", peer, self._observer.readings)
-        self.recorder.ended = self._ended
-        self.recorder.on_cell = self._on_cell
-        self.recorder.on_cell_of_load = self._on_cell_of_load
+        self.load.on_audit_report = self._sample_reporter.on_write_audit
+        self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples)
+        self.analytics_feed.run_ended_at = self._run_ended_at
+        self.analytics_feed.on_bucket = self._on_bucket
+        self.analytics_feed.on_load_bucket = self._on_load_bucket
         peer.machine.events.subscribe(self._on_event)
 
-    def parts(self) -> tuple[Coroutine[Any, Any, None], ...]:
+    def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the coroutines that must run for the lifetime of the peer."""
-        components = self.analyst, self.recorder, self._observer, self._hooks, self.probes, self.load, self.task_files
+        components = (
+            self.analyst,
+            self.analytics_feed,
+            self._sample_reporter,
+            self._hooks,
+            self.probes,
+            self.load,
+            self.report_store,
+        )
         return tuple(component.run() for component in components)
 
-    def _on_answer(self, result: ProbeResult) -> None:
+    def _on_probe_result(self, result: ProbeResult) -> None:
         """Pass a probe result to all consumers. Each ignores the keys that are not its own."""
-        self._observer.answered(result.key, result.failure, result.took_ms, result.found)
-        self._hooks.answered(result.key, result.failure)
-        self.questions.answered(result)
+        self._sample_reporter.on_probe_result(result.key, result.failure, result.took_ms, result.measured_value)
+        self._hooks.on_result(result.key, result.failure)
+        self.probe_multiplexer.on_result(result)
 
     def _on_event(self, event: Event) -> None:
         if self._peer.log.status().ready:  # Entries that are replayed at startup have already been counted.
             self._live_events.on_event(event, self._peer.state)
-            self.recorder.on_event(event)
-            self.task_files.on_event(event)
+            self.analytics_feed.on_event(event)
+            self.report_store.on_event(event)
 
-    def _on_cell(self, bucket: bytes) -> None:
-        self._observer.take(bucket)
-        self._also(bucket)
-        self.task_files.take(bucket)
+    def _on_bucket(self, bucket: bytes) -> None:
+        self._sample_reporter.on_bucket(bucket)
+        self._bucket_listener(bucket)
+        self.report_store.on_bucket(bucket)
 
-    def _on_cell_of_load(self, key: str, bucket: bytes) -> None:
-        self._observer.loaded(key, bucket)
-        self.task_files.take_load(key, bucket)
+    def _on_load_bucket(self, key: str, bucket: bytes) -> None:
+        self._sample_reporter.on_load_bucket(key, bucket)
+        self.report_store.on_load_bucket(key, bucket)
 
-    def _ended(self, run_id: str) -> float | None:
+    def _run_ended_at(self, run_id: str) -> float | None:
         """Return the Unix time at which a run ended, None if it has not, or the current time if it is unknown."""
         run = self._peer.state.runs.get(RunId.parse(run_id))
         if run is not None and not run.ended:
@@ -110,6 +118,6 @@ class Observation:
         return self._peer.clock.wall() if run is None else run.ended_ms / 1000
 
 
-def _allowed(settings: PeerSettings) -> Allowed:
+def _probe_permissions(settings: PeerSettings) -> ProbePolicy:
     """Return the restrictions that this peer imposes on the probes and loads of experiments."""
-    return Allowed(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)
+    return ProbePolicy(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)

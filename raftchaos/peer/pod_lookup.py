@@ -13,83 +13,90 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.targeting import by_hash, wanted_of
+from raftchaos.core.targeting import selection_size, sort_by_hash
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
-from raftchaos.faults.kubernetes.consent import check_asked
+from raftchaos.faults.kubernetes.consent import authorize_requests
 from raftchaos.hints import InspectWith
 from raftchaos.kubernetes import (
-    CONSENT,
-    GONE,
+    CONSENT_ANNOTATION,
+    HTTP_NOT_FOUND,
     NODE_LABEL,
     Json,
     Kubernetes,
-    consent,
-    labels_text,
-    maker_of,
-    nodes_with,
-    pods_with,
-    server_of_pod,
+    consent_annotation,
+    controller_of,
+    in_cluster_url,
+    label_selector,
+    list_node_names,
+    list_pods,
 )
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.nodes import Node
-from raftchaos.model.pod_probes import GRPC, KUBELET, PodProbe
+from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
 from raftchaos.model.resolved import Pod, PodRule, ResolvedOrchestration
 from raftchaos.records.record import pack
 
-_LOOK: Final = 10.0
+_LOOKUP_TIMEOUT_SECONDS: Final = 10.0
 """The time limit for all API requests of one experiment."""
 
 
-async def with_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
+async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
     """Return the experiment with the pods that its rules select now, preferring those that it already has.
 
     Raises:
         Refused: If a rule selects no pods, or the experiment's user lacks access to them.
         ApiServerFailed: If the API server fails or does not respond in time.
     """
-    if not orchestration.in_pods:
+    if not orchestration.targets_pods:
         return orchestration
     peers = {node.labels[NODE_LABEL]: name for name, node in sorted(nodes.items()) if NODE_LABEL in node.labels}
     try:
-        server = Kubernetes(server_of_pod())
+        server = Kubernetes(in_cluster_url())
     except UsageError:
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
             hint=f"use one that does (--peer): {', '.join(peers.values()) or 'there is none, see docs/kubernetes.md'}",
         ) from None
     try:
-        async with asyncio.timeout(_LOOK):
-            return await asyncio.to_thread(_looked_up, server, orchestration, peers)
+        async with asyncio.timeout(_LOOKUP_TIMEOUT_SECONDS):
+            return await asyncio.to_thread(_resolve_steps, server, orchestration, peers)
     except TimeoutError:
-        raise ApiServerFailed(f"the API server did not list the pods within {_LOOK:.0f} s") from None
+        raise ApiServerFailed(f"the API server did not list the pods within {_LOOKUP_TIMEOUT_SECONDS:.0f} s") from None
 
 
-def _looked_up(
+def _resolve_steps(
     server: Kubernetes, orchestration: ResolvedOrchestration, peers: Mapping[str, str]
 ) -> ResolvedOrchestration:
-    check_asked(server, orchestration)
+    authorize_requests(server, orchestration)
     pods_by_rule: dict[tuple[bytes, bool], list[Pod]] = {}
     preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods)
     steps = []
     for step in orchestration.steps:
         pods_by_uid: dict[str, Pod] = {}
-        one_per_owner = all(fault.type in FAULTS and FAULTS[fault.type].parameters.of_makers for fault in step.faults)
+        one_per_owner = all(
+            fault.type in FAULTS and FAULTS[fault.type].parameters.targets_controllers for fault in step.faults
+        )
         for rule in step.pod_rules:
             key = pack(rule), one_per_owner
             if key not in pods_by_rule:
-                pods_by_rule[key] = choose(
-                    rule, *_asked(server, rule), orchestration.seed, peers, preferred_uids, one_per_owner=one_per_owner
+                pods_by_rule[key] = choose_pods(
+                    rule,
+                    *_fetch_candidates(server, rule),
+                    orchestration.seed,
+                    peers,
+                    preferred_uids,
+                    one_per_owner=one_per_owner,
                 )
             pods_by_uid |= {pod.uid: pod for pod in pods_by_rule[key]}
-        if len(pods_by_uid) > limits.PODS:
+        if len(pods_by_uid) > limits.MAX_STEP_PODS:
             raise Refused(
-                f"the step {step.name!r} would affect {len(pods_by_uid)} pods, expected at most {limits.PODS}"
+                f"the step {step.name!r} would affect {len(pods_by_uid)} pods, expected at most {limits.MAX_STEP_PODS}"
             )
         steps.append(replace(step, pods=tuple(pods_by_uid.values())))
     return replace(orchestration, steps=tuple(steps))
 
 
-def _asked(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Sequence[int | str]]:
+def _fetch_candidates(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Sequence[int | str]]:
     """Return a rule's namespace, the pods that match its labels, and the numbers or names of its target ports."""
     namespace_path = f"/api/v1/namespaces/{rule.namespace}"
     selector = dict(rule.selector)
@@ -108,24 +115,24 @@ def _asked(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Seq
             selector |= service_selector
             ports = ports or [port.get("targetPort") or port["port"] for port in service.get("ports", [])]
     except ApiServerFailed as error:
-        if error.status != GONE:
+        if error.status != HTTP_NOT_FOUND:
             raise
         raise Refused(str(error), hint="correct targetPods or targetServices") from None
     if rule.service and not selector:
         raise Refused(f"the service {rule.namespace}/{rule.service} selects no pods", hint="set `selector`")
-    pods = pods_with(server, rule.namespace, selector)
+    pods = list_pods(server, rule.namespace, selector)
     if rule.node_selector:
-        node_names = nodes_with(server, rule.node_selector)
+        node_names = list_node_names(server, rule.node_selector)
         if not node_names:
             raise Refused(
-                f"no node of Kubernetes has the labels {labels_text(rule.node_selector)}",
+                f"no node of Kubernetes has the labels {label_selector(rule.node_selector)}",
                 hint=InspectWith("kubectl get nodes --show-labels", "them"),
             )
         pods = [pod for pod in pods if pod["spec"].get("nodeName") in node_names]
     return namespace, pods, ports
 
 
-def choose(
+def choose_pods(
     rule: PodRule,
     namespace: Json,
     pods: Sequence[Json],
@@ -147,33 +154,39 @@ def choose(
     Raises:
         Refused: If the required pods are not running, do not allow faults, or cannot be targeted.
     """
-    description = f"{rule.namespace}/{rule.service or labels_text(rule.selector) or ','.join(rule.names) or '*'}"
+    description = f"{rule.namespace}/{rule.service or label_selector(rule.selector) or ','.join(rule.names) or '*'}"
     if rule.node_selector:
-        description += f" on nodes with {labels_text(rule.node_selector)}"
-    running = [pod for pod in pods if pod["status"].get("phase") == "Running" and "deletionTimestamp" not in _meta(pod)]
+        description += f" on nodes with {label_selector(rule.node_selector)}"
+    running = [
+        pod for pod in pods if pod["status"].get("phase") == "Running" and "deletionTimestamp" not in _metadata(pod)
+    ]
     if rule.names:
-        running = [pod for pod in running if _meta(pod)["name"] in rule.names]
+        running = [pod for pod in running if _metadata(pod)["name"] in rule.names]
     if not running:
         raise Refused(f"no pod of {description} is running", hint=InspectWith("kubectl get pods", "them"))
-    namespace_consent = consent(namespace)
-    allowed = {_meta(pod)["name"]: pod for pod in running if consent(pod, namespace_consent) == "enabled"}
+    namespace_consent = consent_annotation(namespace)
+    allowed = {
+        _metadata(pod)["name"]: pod for pod in running if consent_annotation(pod, namespace_consent) == "enabled"
+    }
     if not allowed:
         raise Refused(
             f"no pod of {description} allows faults",
-            hint=f"kubectl annotate namespace {rule.namespace} {CONSENT}=enabled",
+            hint=f"kubectl annotate namespace {rule.namespace} {CONSENT_ANNOTATION}=enabled",
         )
-    count = wanted_of(rule, len(allowed))
+    count = selection_size(rule, len(allowed))
     if count is None and (missing := sorted(set(rule.names) - set(allowed))):
         raise Refused(f"of the pods {description} these do not run or allow no faults: {', '.join(missing)}")
-    ranked = sorted(by_hash(seed, list(allowed)), key=lambda name: _meta(allowed[name])["uid"] not in preferred_uids)
+    ranked = sorted(
+        sort_by_hash(seed, list(allowed)), key=lambda name: _metadata(allowed[name])["uid"] not in preferred_uids
+    )
     names = sorted(ranked[: count or len(rule.names) or 1])
     if one_per_owner:
-        names = sorted({maker_of(_meta(allowed[name])): name for name in names}.values())
-    return [_pod(rule, allowed[name], ports, peers) for name in names]
+        names = sorted({controller_of(_metadata(allowed[name])): name for name in names}.values())
+    return [_to_pod(rule, allowed[name], ports, peers) for name in names]
 
 
-def _pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
-    name = _meta(manifest)["name"]
+def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
+    name = _metadata(manifest)["name"]
     node = manifest["spec"]["nodeName"]
     containers = [entry["name"] for entry in manifest["spec"]["containers"]]
     if rule.container and rule.container not in containers:
@@ -184,12 +197,12 @@ def _pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mappi
             hint="deploy/kubernetes/nodes starts one on each node",
         )
     container = rule.container or containers[0]
-    open_ports = _ports(manifest, ports)
-    probes = tuple(dict.fromkeys(probe for probe in _probes(manifest["spec"]) if probe.port in open_ports))
-    return Pod(rule.namespace, name, _meta(manifest)["uid"], container, peers[node], open_ports, probes)
+    open_ports = _tcp_ports(manifest, ports)
+    probes = tuple(dict.fromkeys(probe for probe in _kubelet_probes(manifest["spec"]) if probe.port in open_ports))
+    return Pod(rule.namespace, name, _metadata(manifest)["uid"], container, peers[node], open_ports, probes)
 
 
-def _ports(pod: Json, requested: Sequence[int | str]) -> tuple[int, ...]:
+def _tcp_ports(pod: Json, requested: Sequence[int | str]) -> tuple[int, ...]:
     """Return the numbers of the requested TCP ports of a pod, or of all declared ones if none is requested."""
     declared = [port for container in pod["spec"]["containers"] for port in container.get("ports", [])]
     by_name = {port.get("name", ""): port["containerPort"] for port in declared if port.get("protocol", "TCP") == "TCP"}
@@ -199,7 +212,7 @@ def _ports(pod: Json, requested: Sequence[int | str]) -> tuple[int, ...]:
     return tuple(sorted(numbers - {0}))
 
 
-def _probes(spec: Json) -> Iterator[PodProbe]:
+def _kubelet_probes(spec: Json) -> Iterator[KubeletProbe]:
     """Yield the network probes that the kubelet sends to the containers of a pod."""
     for container in [*spec["containers"], *spec.get("initContainers", [])]:
         ports_by_name = {port.get("name", ""): port["containerPort"] for port in container.get("ports", [])}
@@ -213,11 +226,13 @@ def _probes(spec: Json) -> Iterator[PodProbe]:
             if http:
                 headers = {header["name"].lower(): header["value"] for header in http.get("httpHeaders", [])}
                 path = "/" + http.get("path", "").removeprefix("/")
-                yield PodProbe(port, path, headers.get("user-agent", KUBELET), http.get("scheme") == "HTTPS")
+                yield KubeletProbe(
+                    port, path, headers.get("user-agent", KUBELET_USER_AGENT), http.get("scheme") == "HTTPS"
+                )
             else:
-                yield PodProbe(port, GRPC if grpc else "")
+                yield KubeletProbe(port, GRPC_HEALTH_PATH if grpc else "")
 
 
-def _meta(resource: Json) -> dict[str, Any]:
+def _metadata(resource: Json) -> dict[str, Any]:
     metadata: dict[str, Any] = resource["metadata"]
     return metadata

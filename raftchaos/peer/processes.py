@@ -7,12 +7,12 @@ from typing import Protocol
 
 import psutil
 
-from raftchaos.core.measures.traffic import Traffic
-from raftchaos.proxy.process import ProxyProcess
-from raftchaos.telemetry.source import ProcessUse
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.telemetry.source import ProcessUsage
 
 
-class Child(Protocol):
+class SupervisedProcess(Protocol):
     """The main process's handle on a child process."""
 
     @property
@@ -24,16 +24,16 @@ class Child(Protocol):
         """The number of times that the process has been restarted."""
 
 
-class Processes:
+class PeerProcesses:
     """The main process and its children, by component name."""
 
-    def __init__(self, proxy: ProxyProcess, **others: Child) -> None:
+    def __init__(self, proxy: ProxySupervisor, **others: SupervisedProcess) -> None:
         self._proxy = proxy
-        self._children: dict[str, Child] = {"proxy": proxy, **others}
+        self._children: dict[str, SupervisedProcess] = {"proxy": proxy, **others}
         self._main = psutil.Process()
 
     @property
-    def traffic(self) -> Traffic:
+    def traffic(self) -> TrafficTotals:
         """The totals of the traffic that the proxy process has relayed."""
         return self._proxy.traffic
 
@@ -41,29 +41,32 @@ class Processes:
         """Return the IDs of all running processes, including the main process. Faults must never target them."""
         return frozenset({os.getpid(), *(child.pid for child in self._children.values() if child.pid)})
 
-    def uses(self) -> dict[str, ProcessUse | None]:
+    def resource_usage(self) -> dict[str, ProcessUsage | None]:
         """Return the current resource usage of each process, or None for one that is not running."""
-        return {"main": _use(self._main), **{name: _use_of(child.pid) for name, child in self._children.items()}}
+        return {
+            "main": _usage(self._main),
+            **{name: _usage_of_pid(child.pid) for name, child in self._children.items()},
+        }
 
     def restarts(self) -> dict[str, int]:
         """Return the number of restarts of each child process."""
         return {name: child.restarts for name, child in self._children.items()}
 
 
-def _use_of(pid: int | None) -> ProcessUse | None:
+def _usage_of_pid(pid: int | None) -> ProcessUsage | None:
     if not pid:
         return None
     try:
-        return _use(psutil.Process(pid))
+        return _usage(psutil.Process(pid))
     except psutil.Error:
         return None
 
 
-def _use(process: psutil.Process) -> ProcessUse | None:
+def _usage(process: psutil.Process) -> ProcessUsage | None:
     try:
         with process.oneshot():
             times = process.cpu_times()
-            return ProcessUse(
+            return ProcessUsage(
                 times.user + times.system, process.memory_info().rss, process.num_fds(), process.create_time()
             )
     except psutil.Error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftchaos.core.interfaces import ProxyControl
 
 
-class ProxyLease:
+class ProxyLeaseListener:
     """A lease listener that forwards renewals to the proxy process."""
 
     def __init__(self, proxy: ProxyControl) -> None:

@@ -25,12 +25,12 @@ import msgspec
 from raftchaos import limits, model, scenarios
 from raftchaos.errors import RaftchaosError, TooLarge
 from raftchaos.faults.plugins import packages
-from raftchaos.http_server.reading import BAD, DEFECT, GOOD, SIZE
-from raftchaos.json_paths import problem_of_path
-from raftchaos.patterns import problem_of
+from raftchaos.http_server.reading import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
+from raftchaos.json_paths import validate_json_path
+from raftchaos.patterns import validate_regex
 from raftchaos.subprocesses import sandbox
 
-_MODULES: Final = (
+_PRELOADED_MODULES: Final = (
     "raftchaos.core.planning.preview",
     "raftchaos.operator.examining",
     "cronsim",
@@ -51,8 +51,8 @@ def main() -> None:
     control_socket = socket.socket(fileno=parser.parse_args().socket)
     if os.sched_getscheduler(0) != os.SCHED_OTHER:  # The main process may have a real-time priority.
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
-    zones = _load_all()
-    sandbox.lower()
+    zones = _preload()
+    sandbox.drop_privileges()
     gc.freeze()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Let the kernel reap the workers.
     while True:
@@ -66,34 +66,37 @@ def main() -> None:
         os.close(connections[0])
 
 
-def _load_all() -> list[ZoneInfo]:
+def _preload() -> list[ZoneInfo]:
     """Load everything that a document may need, because workers cannot open files.
 
     Returns:
         All time zones. `ZoneInfo` caches them only while they are referenced.
     """
     packages.load()
-    for name in (*_MODULES, *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}."))):
+    for name in (
+        *_PRELOADED_MODULES,
+        *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}.")),
+    ):
         importlib.import_module(name)
     scenarios.questions()
-    problem_of_path("$")
-    problem_of("")
+    validate_json_path("$")
+    validate_regex("")
     return [ZoneInfo(name) for name in available_timezones()]
 
 
 def _serve(connection: socket.socket) -> None:
     """Enter the sandbox, answer requests until the connection closes, and exit the process."""
     try:
-        resource.setrlimit(resource.RLIMIT_DATA, (limits.READING_MEMORY, limits.READING_MEMORY))
+        resource.setrlimit(resource.RLIMIT_DATA, (limits.VALIDATION_MEMORY_BYTES, limits.VALIDATION_MEMORY_BYTES))
         sandbox.seal()
         with connection, connection.makefile("rb") as stream:
-            while size := stream.read(SIZE):
+            while size := stream.read(LENGTH_PREFIX_BYTES):
                 function_name, arguments = msgspec.json.decode(stream.read(int.from_bytes(size)))
                 # On expiry, the signal kills this worker.
-                signal.setitimer(signal.ITIMER_PROF, limits.READING_TIME)
-                response = _said(pkgutil.resolve_name(function_name), arguments)
+                signal.setitimer(signal.ITIMER_PROF, limits.VALIDATION_CPU_SECONDS)
+                response = _call_and_encode(pkgutil.resolve_name(function_name), arguments)
                 signal.setitimer(signal.ITIMER_PROF, 0)
-                connection.sendall(len(response).to_bytes(SIZE) + response)
+                connection.sendall(len(response).to_bytes(LENGTH_PREFIX_BYTES) + response)
     except ConnectionError:  # The main process is no longer waiting for the response.
         pass
     except BaseException:  # noqa: BLE001 - a forked worker must never return into its parent's code
@@ -102,18 +105,20 @@ def _serve(connection: socket.socket) -> None:
         os._exit(0)
 
 
-def _said(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
+def _call_and_encode(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
     try:
         # Unlike `pack`, JSON preserves the order of parameters.
-        response = GOOD + msgspec.json.encode(function(*arguments))
+        response = STATUS_OK + msgspec.json.encode(function(*arguments))
     except RaftchaosError as error:
-        response = BAD + msgspec.json.encode(error.problem())
+        response = STATUS_INVALID + msgspec.json.encode(error.problem())
     except Exception:  # noqa: BLE001 - this is a bug, and only the main process can log it
-        return DEFECT + traceback.format_exc()[-limits.LINE_KEPT :].encode(errors="replace")
-    if len(response) <= limits.COMMAND:
+        return STATUS_INTERNAL_ERROR + traceback.format_exc()[-limits.MAX_LOG_LINE_LENGTH :].encode(errors="replace")
+    if len(response) <= limits.MAX_COMMAND_BYTES:
         return response
-    too_large = TooLarge(f"found a document that expands to {len(response)} bytes, expected at most {limits.COMMAND}")
-    return BAD + msgspec.json.encode(too_large.problem())
+    too_large = TooLarge(
+        f"found a document that expands to {len(response)} bytes, expected at most {limits.MAX_COMMAND_BYTES}"
+    )
+    return STATUS_INVALID + msgspec.json.encode(too_large.problem())
 
 
 if __name__ == "__main__":

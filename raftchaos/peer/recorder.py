@@ -13,20 +13,20 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.analytics.analyst.protocol import ClusterEvent, Faults, Traffic
+from raftchaos.analytics.analyst.protocol import ClusterEvent, FaultUpdate, TrafficUpdate
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.measures.cells import totals
+from raftchaos.core.measures.cells import decode_totals
 from raftchaos.errors import UsageError
 from raftchaos.model.events import Event, EventType
-from raftchaos.model.runs import ENDED, RunStatus
+from raftchaos.model.runs import ENDED_RUN_STATUSES, RunStatus
 from raftchaos.peer.health import NodeHealth
 
 LOGGER = logging.getLogger(__name__)
-_ENDED = frozenset(map(str, ENDED))
+_ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 
 
-class Recorder:
+class AnalyticsFeed:
     """Forwards this node's data to the analyst, without ever waiting for it."""
 
     def __init__(self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, node: str) -> None:
@@ -34,17 +34,17 @@ class Recorder:
         self._health = health
         self._proxy = proxy
         self._node = node
-        self._faults: dict[str, KnownFault] = {}
-        self.on_cell: Callable[[bytes], None] = lambda bucket: None
+        self._active_faults: dict[str, KnownFault] = {}
+        self.on_bucket: Callable[[bytes], None] = lambda bucket: None
         """Called with each traffic bucket of the proxies."""
-        self.on_cell_of_load: Callable[[str, bytes], None] = lambda key, bucket: None
-        self.ended: Callable[[str], float | None] = lambda run: None
+        self.on_load_bucket: Callable[[str, bytes], None] = lambda key, bucket: None
+        self.run_ended_at: Callable[[str], float | None] = lambda run: None
         """Returns the Unix time at which a run ended according to the replicated state, or None if it is active."""
 
     def on_load(self, key: str, bucket: bytes) -> None:
         """Forward one traffic bucket of the load with this key."""
-        self._analyst.tell(Traffic(bucket, load=True))
-        self.on_cell_of_load(key, bucket)
+        self._analyst.send(TrafficUpdate(bucket, from_load=True))
+        self.on_load_bucket(key, bucket)
 
     async def run(self) -> None:
         """Forward the proxies' traffic buckets every second, until cancelled.
@@ -54,26 +54,26 @@ class Recorder:
         """
         last_sync: tuple[int | None, int] = None, 0
         while True:
-            await asyncio.sleep(limits.CELL_SECONDS)
+            await asyncio.sleep(limits.BUCKET_INTERVAL)
             if (self._analyst.pid, self._analyst.dropped) != last_sync:
                 last_sync = self._analyst.pid, self._analyst.dropped
-                self._analyst.tell(Faults(tuple(self._faults.values()), complete=True), start=False)
-            for bucket in self._proxy.take_cells():
+                self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
+            for bucket in self._proxy.take_buckets():
                 try:
                     # Without traffic, do not start the analyst: it doubles the peer's memory.
-                    if self._analyst.wanted or _has_traffic(bucket):
-                        self._analyst.tell(Traffic(bucket))
-                    self._health.take(bucket)
-                    self.on_cell(bucket)
+                    if self._analyst.is_started or _has_traffic(bucket):
+                        self._analyst.send(TrafficUpdate(bucket))
+                    self._health.on_bucket(bucket)
+                    self.on_bucket(bucket)
                 except UsageError as error:
                     LOGGER.warning("the proxy process sent invalid measurements: %s", error)
-            self._health.look()
-            self._end_unseen()
+            self._health.tick()
+            self._end_missed_faults()
 
     @property
     def dropped(self) -> int:
         """The number of buckets and messages that were dropped because the analyst or this process fell behind."""
-        return self._analyst.dropped + self._proxy.cells_dropped
+        return self._analyst.dropped + self._proxy.dropped_buckets
 
     def on_event(self, event: Event) -> None:
         """Forward a cluster event. Events about the runs of other nodes are left to those nodes."""
@@ -82,7 +82,7 @@ class Recorder:
             if event.node == self._node:
                 self._on_run(event)
             return
-        self._tell(event, str(event.type))
+        self._send_event(event, str(event.type))
 
     def _on_run(self, event: Event) -> None:
         status = str(event.data["to"])
@@ -90,30 +90,30 @@ class Recorder:
             return
         if status == RunStatus.ACTIVE:
             fault = KnownFault(event.run, event.wall_ms / 1000, nodes=frozenset({self._node}))
-            self._faults[event.run] = fault
-            self._analyst.tell(Faults((fault,)), start=False)
-        elif status in _ENDED and event.run in self._faults:
-            self._end(event.run, event.wall_ms / 1000)
-        self._tell(event, f"run_{status}")
+            self._active_faults[event.run] = fault
+            self._analyst.send(FaultUpdate((fault,)), start=False)
+        elif status in _ENDED_STATUSES and event.run in self._active_faults:
+            self._end_fault(event.run, event.wall_ms / 1000)
+        self._send_event(event, f"run_{status}")
 
-    def _end(self, run: str, ended_at: float) -> None:
-        self._analyst.tell(Faults((replace(self._faults.pop(run), end=ended_at),)), start=False)
+    def _end_fault(self, run: str, ended_at: float) -> None:
+        self._analyst.send(FaultUpdate((replace(self._active_faults.pop(run), end=ended_at),)), start=False)
 
-    def _end_unseen(self) -> None:
+    def _end_missed_faults(self) -> None:
         """End the faults of runs whose final event was missed because this peer received a snapshot instead."""
-        for run in list(self._faults):
-            ended_at = self.ended(run)
+        for run in list(self._active_faults):
+            ended_at = self.run_ended_at(run)
             if ended_at is not None:
-                self._end(run, ended_at)
+                self._end_fault(run, ended_at)
                 self._health.forget(run)
 
-    def _tell(self, event: Event, kind: str) -> None:
+    def _send_event(self, event: Event, kind: str) -> None:
         failed = kind in ("run_failed", "run_revertFailed")
         message = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, failed)
-        self._analyst.tell(message, start=False)
+        self._analyst.send(message, start=False)
 
 
 def _has_traffic(bucket: bytes) -> bool:
     """Return whether a request ended or was pending in this bucket. Raises `UsageError` if it is invalid."""
-    summary = totals(bucket)
+    summary = decode_totals(bucket)
     return summary.requests > 0 or summary.waiting.oldest > 0

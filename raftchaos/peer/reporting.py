@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 
 from raftchaos.agent.leader import Leader
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
-from raftchaos.notifiers.courier import Courier
-from raftchaos.notifiers.notifier import Ask, Notifier
+from raftchaos.notifiers.courier import NoticeDispatcher
+from raftchaos.notifiers.notifier import Notifier, RunProbe
 from raftchaos.telemetry.audit_file import AuditFile
-from raftchaos.telemetry.counts import Counts
+from raftchaos.telemetry.counts import PeerCounters
 
 
 class Reporting:
@@ -20,13 +20,13 @@ class Reporting:
     def __init__(
         self,
         settings: PeerSettings,
-        peer: ThisPeer,
+        peer: PeerContext,
         *,
         cluster: str,
         leader: Leader,
         clock: Clock,
-        counts: Counts,
-        run_probe: Ask,
+        counts: PeerCounters,
+        run_probe: RunProbe,
     ) -> None:
         """Create the notifiers, which send their requests through `run_probe`, and open the audit trail.
 
@@ -34,8 +34,8 @@ class Reporting:
             HostEnvironmentError: If a notifier's secret is unreadable, or the audit trail is not writable.
         """
         notifiers = [Notifier(notifier_settings, clock, cluster, run_probe) for notifier_settings in settings.notifiers]
-        self._couriers = [
-            Courier(
+        self._dispatchers = [
+            NoticeDispatcher(
                 notifier,
                 replicated=peer.log,
                 is_active_leader=lambda: leader.acting,
@@ -47,13 +47,13 @@ class Reporting:
             for notifier in notifiers
         ]
         self.audit = AuditFile(settings.data_dir / "audit", on_lost=counts.audit_lines_lost)
-        peer.machine.audit = self.audit.take
+        peer.machine.audit_sink = self.audit.enqueue
 
     async def run(self) -> None:
         """Write the audit trail and deliver notifications until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.audit.run())
-            for dispatcher in self._couriers:
+            for dispatcher in self._dispatchers:
                 group.create_task(dispatcher.run())
 
     def close(self) -> None:

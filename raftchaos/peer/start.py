@@ -14,14 +14,14 @@ from typing import Final
 from raftchaos import logs
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.config import PeerSettings
-from raftchaos.errors import MachineUnusable, RaftchaosError, UnsupportedFormat
-from raftchaos.faults.reaper_process import recover, relieve, start_reaper
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
+from raftchaos.faults.reaper_process import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
-from raftchaos.identity.local import pid_of
+from raftchaos.identity.local import find_peer_pid
 from raftchaos.subprocesses import starting
 
-JOIN_TOKEN: Final = "RAFTCHAOS_JOIN_TOKEN"
+JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
 
 
@@ -35,26 +35,26 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
     Raises:
         RaftchaosError: If an error stops the peer.
     """
-    token_text = os.environ.pop(JOIN_TOKEN, "")  # Remove it first, so that no child process inherits it.
-    starting.begin()
+    token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # Remove it first, so that no child process inherits it.
+    starting.reset_inherited_state()
     logs.set_up(settings.log_level, settings.log_format, settings.name)
     try:
         try:
             directory = DataDirectory(settings.data_dir)
         except UnsupportedFormat:
             raise  # Do not start a reaper, which would write to the directory.
-        except MachineUnusable as error:
+        except HostEnvironmentError as error:
             with contextlib.suppress(OSError):
-                if is_locked(settings.data_dir / "lock") and (pid := pid_of(settings.listen)):
+                if is_locked(settings.data_dir / "lock") and (pid := find_peer_pid(settings.listen)):
                     error.hint = RunCommand(
                         f"that peer is listening at {settings.listen}; to replace it, end it first", f"kill {pid}"
                     )
             with contextlib.suppress(OSError):
-                relieve(settings.data_dir)
+                start_reaper_for_dead_main(settings.data_dir)
             raise
         try:
             with contextlib.suppress(OSError, RaftchaosError):
-                recover(directory.path)
+                restore_journal(directory.path)
             with contextlib.suppress(OSError):  # The peer retries later, and reports the error then.
                 # It immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)
@@ -67,7 +67,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
         finally:
             directory.close()
     except RaftchaosError as error:
-        if settings.log_format == logs.JSON:  # With other formats, the caller prints the error.
+        if settings.log_format == logs.JSON_FORMAT:  # With other formats, the caller prints the error.
             LOGGER.critical("%s ends: %s", settings.name, error)
         raise
     return 0

@@ -24,17 +24,17 @@ from typing import Final
 from yarl import URL
 
 from raftchaos import logs
-from raftchaos.json_paths import find
-from raftchaos.probes.asking import Allowed
-from raftchaos.probes.broker import Broker, Loop
-from raftchaos.probes.helpers import hold_for, open_for
+from raftchaos.json_paths import find_all
+from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.broker import Broker, BrokeredEventLoop
+from raftchaos.probes.helpers import run_privileged_helper, run_unprivileged_helper
 from raftchaos.probes.loads import send_loads
-from raftchaos.probes.main_line import Main
-from raftchaos.probes.means import Sealed
-from raftchaos.probes.serving import ask_probes
+from raftchaos.probes.main_line import MainProcessChannel
+from raftchaos.probes.means import SandboxedAccess
+from raftchaos.probes.serving import run_probes
 from raftchaos.subprocesses import sandbox
 
-_STANDARD_ERROR: Final = 2
+_STDERR_FD: Final = 2
 
 log = logging.getLogger(__name__)
 
@@ -54,59 +54,65 @@ def main() -> None:
     process_name = "load" if arguments.load else "probes"
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, signal.SIG_IGN)  # Only the main process decides when this process exits.
-    policy = Allowed(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.closed))
-    main_socket, access = _sealed(socket.socket(fileno=arguments.socket), policy, process_name)
-    with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.run(_work(main_socket, access, arguments.load))
+    policy = ProbePolicy(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.closed))
+    main_socket, access = _enter_sandbox(socket.socket(fileno=arguments.socket), policy, process_name)
+    with asyncio.Runner(loop_factory=BrokeredEventLoop) as runner:
+        runner.run(_serve(main_socket, access, arguments.load))
 
 
-def _sealed(main_socket: socket.socket, policy: Allowed, process_name: str) -> tuple[socket.socket, Sealed]:
+def _enter_sandbox(
+    main_socket: socket.socket, policy: ProbePolicy, process_name: str
+) -> tuple[socket.socket, SandboxedAccess]:
     """Fork the helpers and sandbox this process.
 
     Returns:
         The socket that now leads to the main process, and the probes' access to the helpers.
     """
-    _load_late_parts()
+    _preload_lazy_resources()
     privileged_channel = None
     if process_name == "probes":  # Loads need no privileges.
         # The privileged helper relays the messages of the main process, so that it learns which probes exist.
         sandbox_end, helper_end = socket.socketpair()
         inherited_fds = main_socket.fileno(), helper_end.fileno()
-        privileged_channel = sandbox.helper(partial(hold_for, main_socket, helper_end, policy=policy), inherited_fds)
+        privileged_channel = sandbox.fork_helper(
+            partial(run_privileged_helper, main_socket, helper_end, policy=policy), inherited_fds
+        )
         main_socket.close()
         helper_end.close()
         main_socket = sandbox_end
-    missing_layers = sandbox.lower()
+    missing_layers = sandbox.drop_privileges()
     log_read_fd, log_write_fd = os.pipe()
-    unprivileged_channel = sandbox.helper(partial(open_for, log_read_fd, policy=policy), [log_read_fd])
-    os.dup2(log_write_fd, _STANDARD_ERROR)  # The inherited stderr may be a terminal, which could also be read.
+    unprivileged_channel = sandbox.fork_helper(
+        partial(run_unprivileged_helper, log_read_fd, policy=policy), [log_read_fd]
+    )
+    os.dup2(log_write_fd, _STDERR_FD)  # The inherited stderr may be a terminal, which could also be read.
     channels = (main_socket, unprivileged_channel, privileged_channel)
-    sandbox.close_but([channel.fileno() for channel in channels if channel is not None])
+    sandbox.close_fds_except([channel.fileno() for channel in channels if channel is not None])
     logs.set_up_child(process_name)
     missing_layers |= sandbox.seal()
     for layer, reason in missing_layers.items():
         if reason:
             log.debug("a sandbox layer is unavailable, %s: %s", layer, reason)
     privileged_broker = None if privileged_channel is None else Broker(privileged_channel)
-    return main_socket, Sealed(Broker(unprivileged_channel), privileged_broker)
+    return main_socket, SandboxedAccess(Broker(unprivileged_channel), privileged_broker)
 
 
-def _load_late_parts() -> None:
+def _preload_lazy_resources() -> None:
     """Load the files that Python and its libraries read lazily, because the sandbox cannot read them later."""
     URL("http://schön.example/").host_subcomponent  # noqa: B018 - This loads the Unicode tables.
     "shop.example".encode("idna")
     time.localtime()
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    find('$[?search(@, "\\\\d")]', ["1"])
+    find_all('$[?search(@, "\\\\d")]', ["1"])
     gc.freeze()  # The forked helpers share this memory.
 
 
-async def _work(main_socket: socket.socket, access: Sealed, sends_loads: bool) -> None:
-    channel = await Main.connected(main_socket)
+async def _serve(main_socket: socket.socket, access: SandboxedAccess, sends_loads: bool) -> None:
+    channel = await MainProcessChannel.from_socket(main_socket)
     if sends_loads:
         await send_loads(channel, access)
     else:
-        await ask_probes(channel, access)
+        await run_probes(channel, access)
 
 
 if __name__ == "__main__":

@@ -13,10 +13,10 @@ from multidict import CIMultiDict
 
 from raftchaos import limits
 
-_HIDDEN: Final = "***"
-_GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
+_REDACTED: Final = "***"
+_WBITS_GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
 """With this value, zlib detects the format from the first bytes."""
-_COMPRESSED: Final = ("gzip", "x-gzip", "deflate")
+_COMPRESSED_ENCODINGS: Final = ("gzip", "x-gzip", "deflate")
 _CHARSETS: Final = {
     name: codecs.lookup(name) for name in ("utf-8", "us-ascii", "iso-8859-1", "iso-8859-15", "windows-1252", "utf-16")
 }
@@ -26,7 +26,7 @@ Other codecs are excluded on purpose: some, such as punycode, take minutes to de
 """
 
 
-class Answer(NamedTuple):
+class HttpResponse(NamedTuple):
     """An HTTP response with a decoded and possibly truncated body."""
 
     status: int
@@ -34,36 +34,38 @@ class Answer(NamedTuple):
     """The headers. A name can occur several times, as Set-Cookie does."""
     text: str
     """The first `limits.PROBE_BODY` bytes of the body, decoded."""
-    whole: bool
+    is_complete: bool
     """Whether `text` is the entire body."""
 
 
-async def read(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> Answer:
+async def read_response(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> HttpResponse:
     """Read the beginning of a response, and redact `secrets` from it because users may see it.
 
     The errors of aiohttp are passed on.
     """
     body = bytearray()
-    while len(body) < limits.PROBE_BODY and (chunk := await response.content.read(limits.PROBE_BODY - len(body))):
+    while len(body) < limits.MAX_PROBE_BODY_BYTES and (
+        chunk := await response.content.read(limits.MAX_PROBE_BODY_BYTES - len(body))
+    ):
         body += chunk
-    text, is_complete = _text(response, bytes(body), response.content.at_eof())
+    text, is_complete = _decode_body(response, bytes(body), response.content.at_eof())
     headers = CIMultiDict(response.headers)
     for secret in secrets:
-        text = text.replace(secret, _HIDDEN)
-        headers = CIMultiDict((name, value.replace(secret, _HIDDEN)) for name, value in headers.items())
-    return Answer(response.status, headers, text, is_complete)
+        text = text.replace(secret, _REDACTED)
+        headers = CIMultiDict((name, value.replace(secret, _REDACTED)) for name, value in headers.items())
+    return HttpResponse(response.status, headers, text, is_complete)
 
 
-def _text(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> tuple[str, bool]:
+def _decode_body(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> tuple[str, bool]:
     """Return the text of a body, and whether that text is complete.
 
     Some servers compress a body although the request did not allow it. The body may then expand to a thousand times its
     size, so only its beginning is decompressed.
     """
-    if response.headers.get("Content-Encoding", "").lower() in _COMPRESSED:
-        decompressor = zlib.decompressobj(_GZIP_OR_ZLIB)
+    if response.headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
+        decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
         with contextlib.suppress(zlib.error):  # If the header is wrong, the body is used as it arrived.
-            body = decompressor.decompress(body, limits.PROBE_BODY)
+            body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
             is_complete = decompressor.eof
     text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
     return text.removeprefix("\ufeff"), is_complete

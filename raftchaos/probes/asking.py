@@ -25,13 +25,13 @@ from raftchaos.model.probe_failures import (
     excerpt,
 )
 from raftchaos.model.probes.base import TextExpected
-from raftchaos.patterns import TooLong, search
-from raftchaos.subprocesses.apart import Apart
+from raftchaos.patterns import TextTooLongError, search
+from raftchaos.subprocesses.apart import DedicatedThread
 
 T = TypeVar("T")
 
 
-class CannotAsk(Exception):
+class ProbeUnavailableError(Exception):
     """A probe could not be run or its response could not be evaluated, so the state of the service is unknown."""
 
     def __init__(self, failure: ProbeFailure) -> None:
@@ -39,27 +39,27 @@ class CannotAsk(Exception):
         self.failure = failure
 
 
-class Allowed(NamedTuple):
+class ProbePolicy(NamedTuple):
     """The limits that the administrator of this peer has set for probes."""
 
-    plugins: Path | None = None
+    plugin_dir: Path | None = None
     """The directory of the commands that probes may run."""
-    link_local: bool = False
+    allow_link_local: bool = False
     """Whether probes may reach link-local addresses, which include the metadata services of clouds."""
-    secrets: Path | None = None
+    secret_dir: Path | None = None
     """The directory of the secrets that requests may carry. It has a subdirectory for each host."""
-    closed: frozenset[int] = frozenset()
+    blocked_ports: frozenset[int] = frozenset()
     """The ports of this machine that probes must not connect to, because they belong to the peer itself."""
 
 
-class Means(Protocol):
+class ProbeAccess(Protocol):
     """The interface through which a prober obtains sockets, files and privileged data."""
 
-    def connecting(self, host: str, port: int) -> socket.socket:
+    def start_connect(self, host: str, port: int) -> socket.socket:
         """Return a socket that has started to connect to an IP address. Raises OSError."""
         ...
 
-    def apart(self, description: str) -> Apart:
+    def create_worker(self, description: str) -> DedicatedThread:
         """Return a worker that runs the blocking functions of `raftchaos.probes.opening`.
 
         Args:
@@ -67,7 +67,7 @@ class Means(Protocol):
         """
         ...
 
-    async def power(self, key: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Perform the privileged operation of the probe with this key, and return its result.
 
         `raftchaos.probes.powers` defines the operation for each probe type. Raises ProbeUnavailableError or OSError.
@@ -75,18 +75,18 @@ class Means(Protocol):
         ...
 
 
-class Question(ABC):
+class Prober(ABC):
     """Runs one probe repeatedly, one check at a time. Each probe type has a subclass."""
 
     key = ""
     """Identifies the probe in the whole cluster, so that a command can detect a repeated call for the same hook."""
-    patience: asyncio.Timeout | None = None
+    timeout: asyncio.Timeout | None = None
     """The timeout of the current check."""
-    found: float | None = None
+    measured_value: float | None = None
     """The number that the last check measured, if the probe type measures one."""
 
     @abstractmethod
-    async def ask(self) -> ProbeFailure | None:
+    async def check(self) -> ProbeFailure | None:
         """Run the probe once, and return its failure or None if it passed. Raises ProbeUnavailableError."""
 
     def pending_operation(self) -> PendingOperation | None:
@@ -97,11 +97,11 @@ class Question(ABC):
         """Release the prober's resources after its last check."""
 
 
-class _Endless(BaseException):
+class _CpuLimitInterrupt(BaseException):
     """An evaluation has used up its CPU time. As a BaseException, this passes through any `except Exception`."""
 
 
-def judged(function: Callable[..., T], *arguments: object) -> T:
+def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
     """Call a function, and interrupt it after `limits.PROBE_JUDGING` seconds of CPU time.
 
     A JSONPath query can take very long on an untrusted response. The limit uses a signal, so it works only in the main
@@ -110,23 +110,23 @@ def judged(function: Callable[..., T], *arguments: object) -> T:
     Raises:
         ProbeUnavailableError: The function ran out of time, or a pattern was too expensive to match.
     """
-    previous_handler = signal.signal(signal.SIGVTALRM, _stop)
+    previous_handler = signal.signal(signal.SIGVTALRM, _on_cpu_timer)
     try:
         try:
-            signal.setitimer(signal.ITIMER_VIRTUAL, limits.PROBE_JUDGING)
+            signal.setitimer(signal.ITIMER_VIRTUAL, limits.PROBE_CHECK_CPU_SECONDS)
             return function(*arguments)
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-    except _Endless:
-        raise CannotAsk(EvaluationTimeout(1000 * limits.PROBE_JUDGING)) from None
-    except TooLong as error:
-        raise CannotAsk(PatternTooExpensive(str(error))) from None
+    except _CpuLimitInterrupt:
+        raise ProbeUnavailableError(EvaluationTimeout(1000 * limits.PROBE_CHECK_CPU_SECONDS)) from None
+    except TextTooLongError as error:
+        raise ProbeUnavailableError(PatternTooExpensive(str(error))) from None
     finally:
         signal.signal(signal.SIGVTALRM, previous_handler)
 
 
-def _stop(_signal_number: int, _frame: FrameType | None) -> None:
-    raise _Endless
+def _on_cpu_timer(_signal_number: int, _frame: FrameType | None) -> None:
+    raise _CpuLimitInterrupt
 
 
 def check_text(expected: TextExpected, text: str) -> TextNotFound | PatternNotMatched | None:

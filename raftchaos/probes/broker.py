@@ -20,15 +20,17 @@ from typing import Any, Final
 from msgspec import convert
 
 from raftchaos.model.probe_failures import HelperFailed, ProbeFailure
-from raftchaos.probes.asking import CannotAsk
-from raftchaos.probes.opening import Begun, Closed, connecting
+from raftchaos.probes.asking import ProbeUnavailableError
+from raftchaos.probes.opening import AddressBlockedError, ConnectingSocket, start_connect
 from raftchaos.records.record import pack, unpack
-from raftchaos.subprocesses.apart import Apart
+from raftchaos.subprocesses.apart import DedicatedThread
 from raftchaos.subprocesses.shielded import shielded
 
-_PART: Final = 65_536
-_AT_ONCE: Final = 1_000  # Each request may need a thread.
-_TOLD: Final[Mapping[str, type[Exception]]] = {error.__name__: error for error in (Closed, socket.gaierror, OSError)}
+_RECV_BYTES: Final = 65_536
+_MAX_CONCURRENT_REQUESTS: Final = 1_000  # Each request may need a thread.
+_OS_ERRORS_BY_NAME: Final[Mapping[str, type[Exception]]] = {
+    error.__name__: error for error in (AddressBlockedError, socket.gaierror, OSError)
+}
 """The errors that a reply can carry, in addition to `ProbeUnavailableError`."""
 
 log = logging.getLogger(__name__)
@@ -40,17 +42,17 @@ class Broker:
     def __init__(self, channel: socket.socket) -> None:
         self._channel = channel
 
-    def connecting(self, host: str, port: int) -> Coming:
+    def start_connect(self, host: str, port: int) -> PendingSocket:
         """Ask the helper to connect to an IP address.
 
         The returned socket is usable only after it has been passed to `BrokeredEventLoop.sock_connect`.
         """
-        return Coming(fileno=self._asked(connecting.__name__, host, port).detach())
+        return PendingSocket(fileno=self._send_request(start_connect.__name__, host, port).detach())
 
-    def ask(self, function_name: str, *arguments: object) -> asyncio.Future[Any]:
+    def call(self, function_name: str, *arguments: object) -> asyncio.Future[Any]:
         """Call a function in the helper and return its future result. Canceling the future cancels the request."""
         loop = asyncio.get_running_loop()
-        reply_socket = self._asked(function_name, *arguments)
+        reply_socket = self._send_request(function_name, *arguments)
         reply = bytearray()
         future = loop.create_future()
         reply_socket.setblocking(False)
@@ -58,7 +60,7 @@ class Broker:
         # This is a callback because creating a task would take as long as the rest of the call.
         def on_readable() -> None:
             try:
-                while data := reply_socket.recv(_PART):
+                while data := reply_socket.recv(_RECV_BYTES):
                     reply.extend(data)
             except BlockingIOError:
                 return  # The reply is not complete yet.
@@ -66,7 +68,7 @@ class Broker:
                 pass  # The helper has died, which is treated as the end of the reply.
             loop.remove_reader(reply_socket)
             try:
-                future.set_result(_value(bytes(reply)))
+                future.set_result(_decode_reply(bytes(reply)))
             except Exception as error:  # noqa: BLE001 - The future passes it to the caller.
                 future.set_exception(error)
 
@@ -78,7 +80,7 @@ class Broker:
         future.add_done_callback(close_reply_socket)
         return future
 
-    def _asked(self, function_name: str, *arguments: object) -> socket.socket:
+    def _send_request(self, function_name: str, *arguments: object) -> socket.socket:
         """Send a request to the helper, and return the socket on which the reply will arrive."""
         reply_socket, helper_end = socket.socketpair()
         with helper_end:
@@ -90,10 +92,10 @@ class Broker:
         return reply_socket
 
 
-class Coming(Begun):
+class PendingSocket(ConnectingSocket):
     """A placeholder for a socket that the helper connects. Until that arrives, this is the reply socket."""
 
-    async def come(self) -> None:
+    async def receive_socket(self) -> None:
         """Wait for the helper's socket and take over its descriptor. Raises OSError if the helper sent none."""
         loop = asyncio.get_running_loop()
         readable = loop.create_future()
@@ -102,24 +104,24 @@ class Coming(Begun):
             await readable
         finally:
             loop.remove_reader(self)
-        data, fds, *_ = socket.recv_fds(self, _PART, 1)
-        _value(data)
+        data, fds, *_ = socket.recv_fds(self, _RECV_BYTES, 1)
+        _decode_reply(data)
         self.close()
         self.__init__(fileno=fds[0])  # type: ignore[misc]
         self.setblocking(False)
 
 
-class Loop(asyncio.SelectorEventLoop):
+class BrokeredEventLoop(asyncio.SelectorEventLoop):
     """An event loop that can connect a `PendingSocket`."""
 
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
         """Wait until the helper has delivered the socket, and then until the connection is established."""
-        if isinstance(sock, Coming):
-            await sock.come()
+        if isinstance(sock, PendingSocket):
+            await sock.receive_socket()
         await super().sock_connect(sock, address)
 
 
-class Elsewhere(Apart):
+class BrokeredWorker(DedicatedThread):
     """A replacement for a `DedicatedThread` that runs its calls in a helper process, one at a time."""
 
     def __init__(self, description: str, broker: Broker) -> None:
@@ -128,16 +130,16 @@ class Elsewhere(Apart):
 
     async def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Call the helper's function of the same name. As in a thread, a call that hangs cannot be canceled."""
-        self.begin()
-        call = self._broker.ask(function.__name__, *arguments)
-        call.add_done_callback(self._ended)
+        self.mark_busy()
+        call = self._broker.call(function.__name__, *arguments)
+        call.add_done_callback(self._on_call_done)
         return await shielded(call)
 
-    def _ended(self, _call: object) -> None:
+    def _on_call_done(self, _call: object) -> None:
         self.busy = False
 
 
-async def serve(channel: socket.socket, functions: Mapping[str, Callable[..., Any]]) -> None:
+async def serve_requests(channel: socket.socket, functions: Mapping[str, Callable[..., Any]]) -> None:
     """Serve requests in a helper until the sandboxed process closes the channel.
 
     Args:
@@ -149,7 +151,7 @@ async def serve(channel: socket.socket, functions: Mapping[str, Callable[..., An
     channel.setblocking(False)
 
     def on_request() -> None:
-        data, fds, *_ = socket.recv_fds(channel, _PART, 1)
+        data, fds, *_ = socket.recv_fds(channel, _RECV_BYTES, 1)
         if not data:
             loop.remove_reader(channel)
             disconnected.set_result(None)
@@ -161,20 +163,22 @@ async def serve(channel: socket.socket, functions: Mapping[str, Callable[..., An
             result = functions[function_name](*arguments)
         except OSError as error:
             result = error
-        if isinstance(result, Coroutine) and len(pending_tasks) >= _AT_ONCE:
+        if isinstance(result, Coroutine) and len(pending_tasks) >= _MAX_CONCURRENT_REQUESTS:
             result.close()
-            result = CannotAsk(HelperFailed(f"{_AT_ONCE} other requests of probes are under way"))
+            result = ProbeUnavailableError(
+                HelperFailed(f"{_MAX_CONCURRENT_REQUESTS} other requests of probes are under way")
+            )
         if isinstance(result, Coroutine):
-            task = loop.create_task(_answered(reply_socket, result))
+            task = loop.create_task(_reply_when_done(reply_socket, result))
             pending_tasks.add(task)
             task.add_done_callback(pending_tasks.discard)
             return
         with reply_socket, contextlib.suppress(ConnectionError):  # The caller may have canceled the request.
             if isinstance(result, socket.socket):
                 with result:
-                    socket.send_fds(reply_socket, [_packed(None)], [result.fileno()])
+                    socket.send_fds(reply_socket, [_encode_reply(None)], [result.fileno()])
             else:
-                reply_socket.send(_packed(result))
+                reply_socket.send(_encode_reply(result))
 
     loop.add_reader(channel, on_request)
     await disconnected
@@ -183,7 +187,7 @@ async def serve(channel: socket.socket, functions: Mapping[str, Callable[..., An
     await asyncio.gather(*pending_tasks, return_exceptions=True)
 
 
-async def _answered(reply_socket: socket.socket, call: Coroutine[Any, Any, Any]) -> None:
+async def _reply_when_done(reply_socket: socket.socket, call: Coroutine[Any, Any, Any]) -> None:
     """Await a call and send its result or error. Cancel the call if the caller closes the reply socket."""
     loop = asyncio.get_running_loop()
     task = asyncio.current_task()
@@ -202,31 +206,31 @@ async def _answered(reply_socket: socket.socket, call: Coroutine[Any, Any, Any])
             result = error
         finally:
             loop.remove_reader(reply_socket)
-        await loop.sock_sendall(reply_socket, _packed(result))
+        await loop.sock_sendall(reply_socket, _encode_reply(result))
 
 
-def _packed(result: object) -> bytes:
+def _encode_reply(result: object) -> bytes:
     """Encode a return value or an error as a reply."""
-    if isinstance(result, Closed):
-        return pack((Closed.__name__, [result.strerror]))
+    if isinstance(result, AddressBlockedError):
+        return pack((AddressBlockedError.__name__, [result.strerror]))
     if isinstance(result, OSError):
         error_type = socket.gaierror if isinstance(result, socket.gaierror) else OSError
         return pack((error_type.__name__, result.args))
-    if isinstance(result, CannotAsk):
-        return pack((CannotAsk.__name__, result.failure))
+    if isinstance(result, ProbeUnavailableError):
+        return pack((ProbeUnavailableError.__name__, result.failure))
     if isinstance(result, BaseException):
         log.error("a request failed", exc_info=result)
-        return pack((CannotAsk.__name__, HelperFailed(str(result) or repr(result))))
+        return pack((ProbeUnavailableError.__name__, HelperFailed(str(result) or repr(result))))
     return pack(("", result))
 
 
-def _value(data: bytes) -> Any:
+def _decode_reply(data: bytes) -> Any:
     """Return the value in a reply, or raise the error in it."""
     if not data:
-        raise CannotAsk(HelperFailed("the process that does this for probes has ended"))
+        raise ProbeUnavailableError(HelperFailed("the process that does this for probes has ended"))
     error_name, payload = unpack(data, tuple[str, Any])
-    if error_name == CannotAsk.__name__:
-        raise CannotAsk(convert(payload, ProbeFailure))
+    if error_name == ProbeUnavailableError.__name__:
+        raise ProbeUnavailableError(convert(payload, ProbeFailure))
     if error_name:
-        raise _TOLD[error_name](*payload)
+        raise _OS_ERRORS_BY_NAME[error_name](*payload)
     return payload

@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.json_paths import find
+from raftchaos.json_paths import find_all
 from raftchaos.model.probe_failures import (
     BodyPartlySearched,
     HeaderMismatch,
@@ -24,42 +24,42 @@ from raftchaos.model.probe_failures import (
 )
 from raftchaos.model.probes.http import BodyExpected, HttpExpected, HttpParameters
 from raftchaos.patterns import Glob
-from raftchaos.probes.answers import Answer
-from raftchaos.probes.asking import CannotAsk, Means, Question, check_text, judged
-from raftchaos.probes.reaching import Unreached, Way
+from raftchaos.probes.answers import HttpResponse
+from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.reaching import ServiceClient, ServiceUnreachableError
 
 
-class HttpQuestion(Question):
+class HttpProber(Prober):
     """The prober for `http` probes."""
 
-    def __init__(self, parameters: HttpParameters, expect: HttpExpected, access: Means) -> None:
+    def __init__(self, parameters: HttpParameters, expect: HttpExpected, access: ProbeAccess) -> None:
         self._parameters = parameters
         self._expect = expect
-        self._way = Way(access)
+        self._client = ServiceClient(access)
 
-    async def ask(self) -> ProbeFailure | None:
+    async def check(self) -> ProbeFailure | None:
         """Send one request and check its response."""
         request = self._parameters
         started = time.monotonic()
         try:
-            response = await self._way.fetch(
+            response = await self._client.fetch(
                 request, request.url, request.method, request.body, key=self.key, keep_alive=request.keep_alive
             )
-        except Unreached as error:
+        except ServiceUnreachableError as error:
             return error.failure
         elapsed_ms = 1000 * (time.monotonic() - started)
-        failure = judged(check_response, self._expect, response)
+        failure = call_with_cpu_limit(check_response, self._expect, response)
         if self._expect.body is not None and self._expect.body.json_path is not None:
-            self.found = judged(number_at, self._expect.body.json_path, response)
+            self.measured_value = call_with_cpu_limit(number_at, self._expect.body.json_path, response)
         return failure or check_latency(self._expect.below_ms, elapsed_ms)
 
     def pending_operation(self) -> PendingOperation | None:
         """Return the local preparation that is still under way, such as a DNS lookup."""
-        return self._way.pending_operation
+        return self._client.pending_operation
 
     async def close(self) -> None:
         """Close the keep-alive connection, if there is one."""
-        await self._way.close()
+        await self._client.close()
 
 
 def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | None:
@@ -69,7 +69,7 @@ def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | N
     return SlowResponse(elapsed_ms, limit_ms)
 
 
-def check_response(expected: HttpExpected, response: Answer) -> ProbeFailure | None:
+def check_response(expected: HttpExpected, response: HttpResponse) -> ProbeFailure | None:
     """Check the status, headers and body of a response, and return the first failure.
 
     Raises:
@@ -89,34 +89,34 @@ def check_response(expected: HttpExpected, response: Answer) -> ProbeFailure | N
     return _check_body(expected.body, response)
 
 
-def number_at(path: str, response: Answer) -> float | None:
+def number_at(path: str, response: HttpResponse) -> float | None:
     """Return the first value at a JSONPath in the response's body, or None if that is not a number."""
     with contextlib.suppress(ValueError, RecursionError, OverflowError):
-        value = next(iter(find(path, json.loads(response.text))), None)
+        value = next(iter(find_all(path, json.loads(response.text))), None)
         if isinstance(value, int | float) and not isinstance(value, bool):
             return float(value)
     return None
 
 
-def _check_body(expected: BodyExpected, response: Answer) -> ProbeFailure | None:
+def _check_body(expected: BodyExpected, response: HttpResponse) -> ProbeFailure | None:
     mismatch = check_text(expected, response.text)
     if mismatch is not None:
-        if not response.whole:
-            raise CannotAsk(BodyPartlySearched(mismatch, limits.PROBE_BODY))
+        if not response.is_complete:
+            raise ProbeUnavailableError(BodyPartlySearched(mismatch, limits.MAX_PROBE_BODY_BYTES))
         return mismatch
     if expected.json_path is None:
         return None
-    if not response.whole:
-        raise CannotAsk(JsonBodyTooLarge(limits.PROBE_BODY))
+    if not response.is_complete:
+        raise ProbeUnavailableError(JsonBodyTooLarge(limits.MAX_PROBE_BODY_BYTES))
     try:
         document = json.loads(response.text)
     except (ValueError, RecursionError):
         return InvalidJsonBody(excerpt(response.text))
-    values = find(expected.json_path, document)
+    values = find_all(expected.json_path, document)
     if not values:
         return JsonPathNotFound(expected.json_path, excerpt(response.text))
     for value in values:
-        if expected.equals is not None and not _equal(value, expected.equals):
+        if expected.equals is not None and not _json_equal(value, expected.equals):
             return JsonValueMismatch(
                 expected.json_path,
                 actual=excerpt(json.dumps(value, ensure_ascii=False)),
@@ -125,6 +125,6 @@ def _check_body(expected: BodyExpected, response: Answer) -> ProbeFailure | None
     return None
 
 
-def _equal(actual: Any, expected: str | bool | float) -> bool:
+def _json_equal(actual: Any, expected: str | bool | float) -> bool:
     """Compare two JSON values. Unlike in Python, true does not equal 1."""
     return bool(actual == expected) and isinstance(actual, bool) == isinstance(expected, bool)

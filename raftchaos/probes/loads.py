@@ -12,132 +12,139 @@ import time
 from collections.abc import Callable, Mapping
 
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import LOAD, Cell, Waiting, endpoint_of_load
+from raftchaos.core.measures.cells import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.measures.ledger import Kept
+from raftchaos.core.measures.ledger import WriteAuditRequest
 from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedLoad
-from raftchaos.probes.asking import Means
-from raftchaos.probes.ledgers.keeping import Keeping
-from raftchaos.probes.main_line import Main
-from raftchaos.probes.messages import Loaded, Wanted
-from raftchaos.probes.sending import Ended, Sending
+from raftchaos.probes.asking import ProbeAccess
+from raftchaos.probes.ledgers.keeping import WriteAuditRecorder
+from raftchaos.probes.main_line import MainProcessChannel
+from raftchaos.probes.messages import LoadAssignment, LoadReport
+from raftchaos.probes.sending import LoadGenerator, RequestResult
 
 log = logging.getLogger(__name__)
 
 
-class _Load:
+class _RunningLoad:
     """A running load, and the statistics of its requests in the current second."""
 
     def __init__(
-        self, key: str, load: ResolvedLoad, access: Means, has_lease: Callable[[], bool], audit: Keeping | None
+        self,
+        key: str,
+        load: ResolvedLoad,
+        access: ProbeAccess,
+        has_lease: Callable[[], bool],
+        audit: WriteAuditRecorder | None,
     ) -> None:
         self.key = key
         self.load = load
         self.stop = asyncio.Event()
-        self._sending = Sending(
-            load.sends, self._take, access=access, has_lease=has_lease, write=None if audit is None else audit.write
+        self._generator = LoadGenerator(
+            load.sends,
+            self._record_result,
+            access=access,
+            has_lease=has_lease,
+            write=None if audit is None else audit.write,
         )
-        self._requests = 0
-        self._failed = 0
+        self._request_count = 0
+        self._failure_count = 0
         self._latencies = LogHistogram()
-        self._logged: set[ProbeFailure] = set()
-        self.task = asyncio.create_task(self._sending.run(self.stop))
+        self._logged_reasons: set[ProbeFailure] = set()
+        self.task = asyncio.create_task(self._generator.run(self.stop))
 
-    def _take(self, result: Ended) -> None:
-        self._requests += 1
+    def _record_result(self, result: RequestResult) -> None:
+        self._request_count += 1
         if result.failure is not None:
-            self._failed += 1
-        if result.answered:
-            self._latencies.add(1000 * result.seconds)
+            self._failure_count += 1
+        if result.has_response:
+            self._latencies.add(1000 * result.latency_seconds)
 
-    def second(self, start_time: int) -> bytes:
+    def flush_bucket(self, start_time: int) -> bytes:
         """Return the encoded traffic bucket of the second that began at `start_time`, and reset the counters."""
         endpoint = endpoint_of_load(self.load.name)
-        counts = (self._requests, self._failed)
-        bucket = Cell(
+        counts = (self._request_count, self._failure_count)
+        bucket = TrafficBucket(
             start_time,
             counts={"type": {LOAD: counts}, "endpoint": {endpoint: counts}},
             latencies={endpoint: self._latencies},
-            waiting=Waiting.of(self._sending.waiting()),
+            waiting=PendingRequests.from_ages(self._generator.open_request_ages()),
         )
-        self._requests = 0
-        self._failed = 0
+        self._request_count = 0
+        self._failure_count = 0
         self._latencies = LogHistogram()
-        for reason in self._sending.unsent.keys() - self._logged:
-            self._logged.add(reason)
+        for reason in self._generator.unsent_counts.keys() - self._logged_reasons:
+            self._logged_reasons.add(reason)
             log.warning("requests of the load %s were not sent: %s", self.load.name, describe_failure(reason))
         return bucket.encode()
 
 
-class Loads:
+class LoadRunner:
     """Runs the assigned loads. A load that is withdrawn ends when its last request has ended."""
 
-    def __init__(self, access: Means) -> None:
-        self._means = access
-        self._until = 0.0
-        self._wanted: dict[str, _Load] = {}
-        self._all: list[_Load] = []
+    def __init__(self, access: ProbeAccess) -> None:
+        self._access = access
+        self._lease_end = 0.0
+        self._assigned_loads: dict[str, _RunningLoad] = {}
+        self._running_loads: list[_RunningLoad] = []
         """The assigned loads, and the withdrawn loads that still have open requests."""
-        self._ledgers: dict[str, tuple[Keeping, asyncio.Task[None]]] = {}
-        self._left: list[tuple[str, asyncio.Task[None]]] = []
+        self._audits: dict[str, tuple[WriteAuditRecorder, asyncio.Task[None]]] = {}
+        self._withdrawn_audits: list[tuple[str, asyncio.Task[None]]] = []
         """The tasks of withdrawn audits, by load key. Each is canceled after the last request of its load."""
 
-    def want(self, message: Wanted) -> None:
+    def assign(self, message: LoadAssignment) -> None:
         """Start and stop loads and write audits to match an assignment from the main process."""
-        self._until = message.until
+        self._lease_end = message.lease_end
         # A load that needs a write audit does not start before that audit has been assigned.
-        loads = {
-            key: load for key, load in message.loads.items() if load.sends.ledger is None or key in message.ledgers
-        }
-        self._keep(message.ledgers)
-        for key, running_load in list(self._wanted.items()):
+        loads = {key: load for key, load in message.loads.items() if load.sends.ledger is None or key in message.audits}
+        self._update_audits(message.audits)
+        for key, running_load in list(self._assigned_loads.items()):
             if loads.get(key) != running_load.load:
                 running_load.stop.set()
-                del self._wanted[key]
-        for key in loads.keys() - self._wanted.keys():
-            audit = self._ledgers[key][0] if key in self._ledgers else None
-            self._wanted[key] = _Load(key, loads[key], self._means, self._may, audit)
-            self._all.append(self._wanted[key])
+                del self._assigned_loads[key]
+        for key in loads.keys() - self._assigned_loads.keys():
+            audit = self._audits[key][0] if key in self._audits else None
+            self._assigned_loads[key] = _RunningLoad(key, loads[key], self._access, self._has_lease, audit)
+            self._running_loads.append(self._assigned_loads[key])
 
-    def _keep(self, assignments: Mapping[str, Kept]) -> None:
-        for key in self._ledgers.keys() - assignments.keys():
-            _, task = self._ledgers.pop(key)
-            self._left.append((key, task))
+    def _update_audits(self, assignments: Mapping[str, WriteAuditRequest]) -> None:
+        for key in self._audits.keys() - assignments.keys():
+            _, task = self._audits.pop(key)
+            self._withdrawn_audits.append((key, task))
         for key, assignment in assignments.items():
-            if key not in self._ledgers:
-                audit = Keeping(assignment, self._means, self._may)
-                self._ledgers[key] = audit, asyncio.create_task(audit.run())
-            audit, _ = self._ledgers[key]
-            audit.want(assignment)
+            if key not in self._audits:
+                audit = WriteAuditRecorder(assignment, self._access, self._has_lease)
+                self._audits[key] = audit, asyncio.create_task(audit.run())
+            audit, _ = self._audits[key]
+            audit.update(assignment)
 
-    def second(self) -> Loaded:
+    def collect_report(self) -> LoadReport:
         """Return the report for the second that has just ended, and remove the loads that have finished."""
         start_time = round(time.time()) - 1
-        finished_loads = [load for load in self._all if load.task.done()]
-        buckets = tuple((load.key, load.second(start_time)) for load in self._all)
-        self._all = [load for load in self._all if load not in finished_loads]
+        finished_loads = [load for load in self._running_loads if load.task.done()]
+        buckets = tuple((load.key, load.flush_bucket(start_time)) for load in self._running_loads)
+        self._running_loads = [load for load in self._running_loads if load not in finished_loads]
         for finished in finished_loads:
             # A load that finished while it was still assigned has crashed. The next assignment restarts it.
-            if self._wanted.get(finished.key) is finished:
+            if self._assigned_loads.get(finished.key) is finished:
                 log.error(
                     "the load %s failed and is being restarted", finished.load.name, exc_info=finished.task.exception()
                 )
-                del self._wanted[finished.key]
-        draining_keys = {load.key for load in self._all if load.stop.is_set()}
-        for key, task in self._left:
+                del self._assigned_loads[finished.key]
+        draining_keys = {load.key for load in self._running_loads if load.stop.is_set()}
+        for key, task in self._withdrawn_audits:
             if key not in draining_keys:
                 task.cancel()
-        self._left = [(key, task) for key, task in self._left if key in draining_keys]
-        audit_reports = ((key, audit.news()) for key, (audit, _) in self._ledgers.items())
-        return Loaded(buckets, tuple((key, report) for key, report in audit_reports if report is not None))
+        self._withdrawn_audits = [(key, task) for key, task in self._withdrawn_audits if key in draining_keys]
+        audit_reports = ((key, audit.take_report()) for key, (audit, _) in self._audits.items())
+        return LoadReport(buckets, tuple((key, report) for key, report in audit_reports if report is not None))
 
-    def _may(self) -> bool:
-        return SystemClock.boot() < self._until
+    def _has_lease(self) -> bool:
+        return SystemClock.boot() < self._lease_end
 
 
-async def send_loads(channel: Main, access: Means) -> None:
+async def send_loads(channel: MainProcessChannel, access: ProbeAccess) -> None:
     """Send the loads that the main process assigns, until it disconnects."""
-    runner = Loads(access)
-    await channel.hear(Wanted, runner.want, runner.second)
+    runner = LoadRunner(access)
+    await channel.serve(LoadAssignment, runner.assign, runner.collect_report)

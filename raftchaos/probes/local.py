@@ -22,46 +22,46 @@ from raftchaos.model.probe_failures import (
 from raftchaos.model.probes.command import CommandExpected, CommandParameters
 from raftchaos.model.probes.file import FileExpected, FileParameters
 from raftchaos.model.probes.process import ProcessExpected, ProcessParameters
-from raftchaos.probes.asking import CannotAsk, Means, Question, check_text, judged
-from raftchaos.probes.opening import public_file
+from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.opening import read_public_file
 
 
-class CommandQuestion(Question):
+class CommandProber(Prober):
     """The prober for `command` probes, which run an executable from the peer's plug-in directory."""
 
-    def __init__(self, _: CommandParameters, expect: CommandExpected, access: Means) -> None:
+    def __init__(self, _: CommandParameters, expect: CommandExpected, access: ProbeAccess) -> None:
         self._expect = expect
-        self._means = access
+        self._access = access
 
-    async def ask(self) -> ProbeFailure | None:
+    async def check(self) -> ProbeFailure | None:
         """Run the command and check its exit code and output."""
         try:
-            exit_code, output = await self._means.power(self.key)
+            exit_code, output = await self._access.run_privileged(self.key)
         except OSError as error:
-            raise CannotAsk(HelperFailed(str(error))) from None
+            raise ProbeUnavailableError(HelperFailed(str(error))) from None
         with contextlib.suppress(ValueError):
-            self.found = float(output)
+            self.measured_value = float(output)
         if exit_code != self._expect.exit_code:
             return UnexpectedExitCode(exit_code, self._expect.exit_code, excerpt(output))
         if self._expect.output is None:
             return None
-        return judged(check_text, self._expect.output, output)
+        return call_with_cpu_limit(check_text, self._expect.output, output)
 
 
-class ProcessQuestion(Question):
+class ProcessProber(Prober):
     """The prober for `process` probes, which count the running processes that match a pattern."""
 
-    def __init__(self, _: ProcessParameters, expect: ProcessExpected, access: Means) -> None:
+    def __init__(self, _: ProcessParameters, expect: ProcessExpected, access: ProbeAccess) -> None:
         self._expect = expect
-        self._means = access
+        self._access = access
 
-    async def ask(self) -> ProbeFailure | None:
+    async def check(self) -> ProbeFailure | None:
         """Check the number of matching processes."""
         try:
-            count = await self._means.power(self.key)
+            count = await self._access.run_privileged(self.key)
         except OSError as error:
-            raise CannotAsk(HelperFailed(str(error))) from None
-        self.found = count
+            raise ProbeUnavailableError(HelperFailed(str(error))) from None
+        self.measured_value = count
         minimum = self._expect.at_least
         maximum = self._expect.at_most
         if minimum <= count and (maximum is None or count <= maximum):
@@ -73,23 +73,23 @@ class ProcessQuestion(Question):
         return "processes"
 
 
-class FileQuestion(Question):
+class FileProber(Prober):
     """The prober for `file` probes, which inspect a file that every user may read."""
 
-    def __init__(self, parameters: FileParameters, expect: FileExpected, access: Means) -> None:
+    def __init__(self, parameters: FileParameters, expect: FileExpected, access: ProbeAccess) -> None:
         self._path = parameters.path
         self._expect = expect
-        self._apart = access.apart("the reading of the file")
-        self._most = 0 if expect.contains is None and expect.matches is None else limits.PROBE_BODY
+        self._worker = access.create_worker("the reading of the file")
+        self._max_bytes = 0 if expect.contains is None and expect.matches is None else limits.MAX_PROBE_BODY_BYTES
 
-    async def ask(self) -> ProbeFailure | None:
+    async def check(self) -> ProbeFailure | None:
         """Check the existence, age and content of the file."""
         try:
-            modified_at, content = await self._apart.run(public_file, self._path, self._most)
+            modified_at, content = await self._worker.run(read_public_file, self._path, self._max_bytes)
         except FileNotFoundError:
             return FileMissing(self._path) if self._expect.exists else None
         except OSError as error:
-            raise CannotAsk(FileUnreadable(self._path, error.strerror or str(error))) from None
+            raise ProbeUnavailableError(FileUnreadable(self._path, error.strerror or str(error))) from None
         if not self._expect.exists:
             return UnexpectedFile(self._path)
         age = time.time() - modified_at
@@ -97,8 +97,8 @@ class FileQuestion(Question):
         if max_age is not None and age > max_age:
             return StaleFile(age, max_age)
         if max_age is not None and -age > max_age:
-            raise CannotAsk(FileModifiedInFuture(-age))
-        return judged(check_text, self._expect, content.decode(errors="replace"))
+            raise ProbeUnavailableError(FileModifiedInFuture(-age))
+        return call_with_cpu_limit(check_text, self._expect, content.decode(errors="replace"))
 
     def pending_operation(self) -> PendingOperation:
         """Blame a timeout on the file system, not on the service."""

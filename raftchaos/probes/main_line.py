@@ -14,9 +14,9 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from raftchaos import limits
-from raftchaos.records.frames import framed, listener
+from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.record import Record
-from raftchaos.records.wire import BadFrame
+from raftchaos.records.wire import FrameError
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -26,7 +26,7 @@ _TICK_MARGIN_SECONDS: Final = 0.001
 """Makes a tick fall just after the end of a second, not just before it."""
 
 
-class Main:
+class MainProcessChannel:
     """A child process's connection to the main process."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -34,15 +34,15 @@ class Main:
         self._writer = writer
 
     @classmethod
-    async def connected(cls, main_socket: socket.socket) -> Main:
+    async def from_socket(cls, main_socket: socket.socket) -> MainProcessChannel:
         """Create a channel on a connected socket."""
         return cls(*await asyncio.open_connection(sock=main_socket))
 
-    def tell(self, message: Record) -> None:
+    def send(self, message: Record) -> None:
         """Send a message without waiting."""
-        self._writer.write(framed(message))
+        self._writer.write(encode_frame(message))
 
-    async def hear(
+    async def serve(
         self, message_type: type[T], on_message: Callable[[T], None], make_report: Callable[[], Record]
     ) -> None:
         """Pass incoming messages to `on_message` until the main process disconnects.
@@ -50,19 +50,19 @@ class Main:
         Args:
             make_report: Is called at the end of each second. Its result is sent even if empty, as a heartbeat.
         """
-        on_data = listener(message_type, on_message, limits.PROBES_MESSAGE)
-        heartbeat = asyncio.create_task(self._live(make_report))
+        on_data = frame_receiver(message_type, on_message, limits.MAX_PROBES_MESSAGE_BYTES)
+        heartbeat = asyncio.create_task(self._send_every_second(make_report))
         try:
             while data := await self._reader.read(_READ_BYTES):
                 on_data(data)
-        except BadFrame as error:
+        except FrameError as error:
             log.error("this process ends and will be replaced: %s", error)
         except OSError:
             return  # The main process has died.
         finally:
             heartbeat.cancel()
 
-    async def _live(self, make_report: Callable[[], Record]) -> None:
+    async def _send_every_second(self, make_report: Callable[[], Record]) -> None:
         while True:
             await asyncio.sleep(1 + _TICK_MARGIN_SECONDS - time.time() % 1)
-            self.tell(make_report())
+            self.send(make_report())

@@ -10,51 +10,51 @@ from typing import Any
 
 from raftchaos.model.probe_failures import HelperFailed
 from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.probes.asking import Allowed, CannotAsk
-from raftchaos.probes.broker import Broker, Elsewhere
-from raftchaos.probes.opening import Begun, connecting
-from raftchaos.probes.powers import Power
-from raftchaos.subprocesses.apart import Apart
+from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.broker import Broker, BrokeredWorker
+from raftchaos.probes.opening import ConnectingSocket, start_connect
+from raftchaos.probes.powers import PrivilegedOperation
+from raftchaos.subprocesses.apart import DedicatedThread
 
 
-class Own:
+class DirectAccess:
     """A `ProbeAccess` that performs all operations in this process, for one probe or one load."""
 
-    def __init__(self, policy: Allowed, probe: ResolvedProbe | None = None) -> None:
-        self._allowed = policy
-        self._power = None if probe is None else Power(probe, policy)
+    def __init__(self, policy: ProbePolicy, probe: ResolvedProbe | None = None) -> None:
+        self._policy = policy
+        self._privileged_operation = None if probe is None else PrivilegedOperation(probe, policy)
 
-    def connecting(self, host: str, port: int) -> Begun:
+    def start_connect(self, host: str, port: int) -> ConnectingSocket:
         """Start to connect to an IP address, if the policy allows it."""
-        return connecting(host, port, self._allowed)
+        return start_connect(host, port, self._policy)
 
-    def apart(self, description: str) -> Apart:
+    def create_worker(self, description: str) -> DedicatedThread:
         """Return a worker that runs its calls in a thread."""
-        return Apart(description)
+        return DedicatedThread(description)
 
-    async def power(self, key: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Perform the probe's privileged operation in this process."""
-        if self._power is None:
-            raise CannotAsk(HelperFailed("this peer has no secrets for it"))
-        return await self._power.use(key)
+        if self._privileged_operation is None:
+            raise ProbeUnavailableError(HelperFailed("this peer has no secrets for it"))
+        return await self._privileged_operation.run(key)
 
 
-class Sealed:
+class SandboxedAccess:
     """A `ProbeAccess` that delegates to helper processes. All probers in a sandboxed process share one."""
 
     def __init__(self, unprivileged_broker: Broker, privileged_broker: Broker | None) -> None:
-        self._opener = unprivileged_broker
-        self._powers = privileged_broker
+        self._unprivileged_broker = unprivileged_broker
+        self._privileged_broker = privileged_broker
 
-    def connecting(self, host: str, port: int) -> Begun:
+    def start_connect(self, host: str, port: int) -> ConnectingSocket:
         """Ask the unprivileged helper to connect to an IP address."""
-        return self._opener.connecting(host, port)
+        return self._unprivileged_broker.start_connect(host, port)
 
-    def apart(self, description: str) -> Elsewhere:
+    def create_worker(self, description: str) -> BrokeredWorker:
         """Return a worker that runs its calls in the unprivileged helper."""
-        return Elsewhere(description, self._opener)
+        return BrokeredWorker(description, self._unprivileged_broker)
 
-    async def power(self, key: str) -> Any:
+    async def run_privileged(self, key: str) -> Any:
         """Ask the privileged helper to perform the operation of a probe."""
-        assert self._powers is not None  # Only the load process has no such helper, and loads need none.
-        return await self._powers.ask("run_privileged", key)
+        assert self._privileged_broker is not None  # Only the load process has no such helper, and loads need none.
+        return await self._privileged_broker.call("run_privileged", key)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.core.measures.ledger import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import Finite, Record
 
-Outcome = Literal["ok", "bad", "unknown"]
+CheckOutcome = Literal["ok", "bad", "unknown"]
 """The probe passed, the probe failed, or the probe could not determine the state of the service."""
 
 
@@ -22,43 +22,43 @@ class ProbeResult(Record, frozen=True):
     failure: ProbeFailure | None
     """None if the probe passed."""
     took_ms: Finite
-    found: Finite | None = None
+    measured_value: Finite | None = None
     """The number that the probe measured, if any."""
 
     @property
-    def outcome(self) -> Outcome:
+    def outcome(self) -> CheckOutcome:
         """Whether the probe passed, failed, or could not check the service."""
         if self.failure is None:
             return "ok"
         return "unknown" if isinstance(self.failure, MeasurementFailure) else "bad"
 
 
-class Asked(Record, frozen=True):
+class ProbeAssignment(Record, frozen=True):
     """A message from the main process with all probes to run from now on, by key."""
 
     probes: Mapping[str, ResolvedProbe]
 
 
-class Answered(Record, frozen=True):
+class ProbeReport(Record, frozen=True):
     """A message to the main process with new results. An empty one is sent every second as a heartbeat."""
 
     results: tuple[ProbeResult, ...] = ()
 
 
-class Wanted(Record, frozen=True):
+class LoadAssignment(Record, frozen=True):
     """A message from the main process with all loads to send from now on, by key."""
 
     loads: Mapping[str, ResolvedLoad]
-    until: Finite
+    lease_end: Finite
     """The end of this node's lease, in seconds since boot. No request is sent after that time."""
-    ledgers: Mapping[str, Kept] = {}
+    audits: Mapping[str, WriteAuditRequest] = {}
     """The write audits, by load key. These include the audits of paused loads."""
 
 
-class Loaded(Record, frozen=True):
+class LoadReport(Record, frozen=True):
     """A message to the main process, sent every second, with the results of the loads."""
 
-    cells: tuple[tuple[str, bytes], ...] = ()
+    buckets: tuple[tuple[str, bytes], ...] = ()
     """The key and the encoded traffic bucket of each load."""
-    tallies: tuple[tuple[str, Tally], ...] = ()
+    audit_reports: tuple[tuple[str, WriteAuditStatus], ...] = ()
     """The key and the new report of each write audit whose state has changed."""

@@ -20,34 +20,34 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.address import is_link_local
-from raftchaos.files import read_regular
-from raftchaos.probes.asking import Allowed
+from raftchaos.files import read_regular_file
+from raftchaos.probes.asking import ProbePolicy
 
-_PROC: Final = 0x9FA0  # From linux/magic.h.
+_PROC_SUPER_MAGIC: Final = 0x9FA0  # From linux/magic.h.
 
 # From linux/netlink.h and linux/rtnetlink.h.
 _NLM_F_REQUEST: Final = 1
 _NLMSG_HEADER_BYTES: Final = 16
 _RTA_HEADER_BYTES: Final = 4
-_GET_ROUTE: Final = 26
-_DESTINATION: Final = 1
-_LOCAL: Final = 2
+_RTM_GETROUTE: Final = 26
+_RTA_DST: Final = 1
+_RTN_LOCAL: Final = 2
 
-_ROUTE: Final = 4096
-_TYPE: Final = 23  # The position of `rtm_type` in a netlink reply.
-_LINKS: Final = 40  # The kernel has the same limit.
-_CERTIFICATES: Final = 1024 * 1024
-_ONE: Final = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+_MAX_NETLINK_REPLY_BYTES: Final = 4096
+_ROUTE_TYPE_OFFSET: Final = 23  # The position of `rtm_type` in a netlink reply.
+_MAX_SYMLINKS: Final = 40  # The kernel has the same limit.
+_MAX_CA_FILE_BYTES: Final = 1024 * 1024
+_PEM_CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 
 
-class Closed(PermissionError):
+class AddressBlockedError(PermissionError):
     """The policy of this peer forbids connections to an address. The message gives the reason."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(errno.EACCES, reason)
 
 
-class Begun(socket.socket):
+class ConnectingSocket(socket.socket):
     """A non-blocking socket whose connection attempt has already started."""
 
     def connect(self, address: Any) -> None:
@@ -55,7 +55,7 @@ class Begun(socket.socket):
         raise BlockingIOError(errno.EINPROGRESS, os.strerror(errno.EINPROGRESS))
 
 
-def connecting(host: str, port: int, policy: Allowed) -> Begun:
+def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket:
     """Start to connect to an IP address, and return the socket without waiting.
 
     Raises:
@@ -66,13 +66,13 @@ def connecting(host: str, port: int, policy: Allowed) -> Begun:
     with socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
         udp_socket.connect((host, port))  # This sends nothing, but makes the kernel reveal the real destination.
         destination = udp_socket.getpeername()
-    if not policy.link_local and is_link_local(destination[0]):
-        raise Closed(
+    if not policy.allow_link_local and is_link_local(destination[0]):
+        raise AddressBlockedError(
             f"{destination[0]} is a link-local or metadata address, which only a peer with probe-link-local may contact"
         )
-    if port in policy.closed and _is_here(_address(destination[0])):
-        raise Closed(f"{port} is a port of this peer itself, which experiments may not contact")
-    tcp_socket = Begun(family, socket.SOCK_STREAM)
+    if port in policy.blocked_ports and _is_local_address(_parse_ip(destination[0])):
+        raise AddressBlockedError(f"{port} is a port of this peer itself, which experiments may not contact")
+    tcp_socket = ConnectingSocket(family, socket.SOCK_STREAM)
     try:
         tcp_socket.setblocking(False)
         with contextlib.suppress(BlockingIOError):
@@ -83,18 +83,18 @@ def connecting(host: str, port: int, policy: Allowed) -> Begun:
     return tcp_socket
 
 
-def _is_here(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+def _is_local_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     """Return whether an address belongs to this machine, according to the kernel's routing table."""
     packed = address.packed
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     # A `struct rtmsg`, followed by one attribute that holds the destination.
-    query = struct.pack("BB10xHH", family, 8 * len(packed), _RTA_HEADER_BYTES + len(packed), _DESTINATION) + packed
+    query = struct.pack("BB10xHH", family, 8 * len(packed), _RTA_HEADER_BYTES + len(packed), _RTA_DST) + packed
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
-        netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _GET_ROUTE, _NLM_F_REQUEST) + query)
-        return netlink.recv(_ROUTE)[_TYPE] == _LOCAL
+        netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _RTM_GETROUTE, _NLM_F_REQUEST) + query)
+        return netlink.recv(_MAX_NETLINK_REPLY_BYTES)[_ROUTE_TYPE_OFFSET] == _RTN_LOCAL
 
 
-def look_up(host: str, port: int, family: int) -> list[tuple[int, str]]:
+def resolve_host(host: str, port: int, family: int) -> list[tuple[int, str]]:
     """Return the address family and the IP address of each result of a DNS lookup. Raises OSError."""
     try:
         address_infos = socket.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
@@ -103,16 +103,16 @@ def look_up(host: str, port: int, family: int) -> list[tuple[int, str]]:
     return [(int(address_family), str(address[0])) for address_family, _, _, _, address in address_infos]
 
 
-def public_file(path: str, max_bytes: int) -> tuple[float, bytes]:
+def read_public_file(path: str, max_bytes: int) -> tuple[float, bytes]:
     """Return the modification time and the first `max_bytes` of a world-readable file. Raises OSError.
 
     If `max_bytes` is 0, the file does not have to be readable, but every user must be able to reach its path.
     """
-    file_stat, data = _public(path, max_bytes)
+    file_stat, data = _stat_and_read_public(path, max_bytes)
     return file_stat.st_mtime, data
 
 
-def certificates(path: str, protects_secret: bool, *, public: bool = False) -> str:
+def read_ca_certificates(path: str, protects_secret: bool, *, public: bool = False) -> str:
     """Return the CA certificates in a file, in PEM format. Raises OSError.
 
     Args:
@@ -122,22 +122,22 @@ def certificates(path: str, protects_secret: bool, *, public: bool = False) -> s
         public: Whether the file must be world-readable.
     """
     if not path:
-        return _of_machine()
+        return _read_system_certificates()
     if public:
-        file_stat, data = _public(path, _CERTIFICATES)
+        file_stat, data = _stat_and_read_public(path, _MAX_CA_FILE_BYTES)
     else:
-        data = read_regular(Path(path), _CERTIFICATES)
+        data = read_regular_file(Path(path), _MAX_CA_FILE_BYTES)
         file_stat = os.stat(path)
     trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)  # In a user namespace, the host's root is not UID 0.
     if protects_secret and (file_stat.st_uid not in trusted_uids or file_stat.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
         raise PermissionError(errno.EACCES, "others can change it, and would get the secret")
     text = data.decode("ascii", "replace")
-    if _ONE.search(text) is None:
+    if _PEM_CERTIFICATE.search(text) is None:
         raise OSError(errno.EINVAL, "it has none")
     return text
 
 
-def _of_machine() -> str:
+def _read_system_certificates() -> str:
     """Return the certificates that this machine trusts, without duplicates.
 
     Like OpenSSL, this reads one bundle file and a directory of files with hashed names. Most certificates are in both.
@@ -149,15 +149,15 @@ def _of_machine() -> str:
     for file in files:
         with contextlib.suppress(OSError):
             unique_certificates |= dict.fromkeys(
-                _ONE.findall(read_regular(file, _CERTIFICATES).decode("ascii", "replace"))
+                _PEM_CERTIFICATE.findall(read_regular_file(file, _MAX_CA_FILE_BYTES).decode("ascii", "replace"))
             )
     return "\n".join(unique_certificates)
 
 
-def _public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
+def _stat_and_read_public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
     try:
         with contextlib.ExitStack() as stack:
-            parent_fd, name, file_stat = _seen(path, stack)
+            parent_fd, name, file_stat = _resolve_public_path(path, stack)
             if not max_bytes:
                 return file_stat, b""
             if not stat.S_ISREG(file_stat.st_mode):
@@ -173,12 +173,12 @@ def _public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
         raise PermissionError(errno.EACCES, message) from None
 
 
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+def _parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     address = ipaddress.ip_address(text.partition("%")[0])
     return getattr(address, "ipv4_mapped", None) or address
 
 
-def _seen(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:
+def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:
     """Resolve a path through directories that every user may enter.
 
     Like the kernel, this opens one component at a time, so that no directory can be replaced after it was checked.
@@ -205,7 +205,7 @@ def _seen(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_res
             raise PermissionError
         component_fd = open_component(component, current_fd)
         component_stat = os.fstat(component_fd)
-        if component.isdigit() and _is_proc(current_fd):
+        if component.isdigit() and _is_on_procfs(current_fd):
             # /proc/PID reveals the memory layout of a process, including this one, which would help an attacker.
             raise PermissionError
         if not stat.S_ISLNK(component_stat.st_mode):
@@ -215,7 +215,7 @@ def _seen(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_res
             continue
         target = os.readlink("", dir_fd=component_fd)
         symlink_count += 1
-        if symlink_count > _LINKS:
+        if symlink_count > _MAX_SYMLINKS:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
         remaining_components.extend(target.split("/")[::-1])
         if target.startswith("/"):
@@ -224,9 +224,9 @@ def _seen(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_res
     return parent_fd, name, os.fstat(current_fd)
 
 
-def _is_proc(directory_fd: int) -> bool:
+def _is_on_procfs(directory_fd: int) -> bool:
     """Return whether a directory is on a proc file system."""
     statfs_buffer = (ctypes.c_long * 32)()
     if ctypes.CDLL(None, use_errno=True).fstatfs(directory_fd, statfs_buffer) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return int(statfs_buffer[0]) == _PROC
+    return int(statfs_buffer[0]) == _PROC_SUPER_MAGIC

@@ -17,34 +17,35 @@ import psutil
 from msgspec import convert
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.kubernetes import Json, Kubernetes, pods_with, server_of_pod
+from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url
+from raftchaos.kubernetes import list_pods as pods_with
 from raftchaos.model.probe_failures import HelperFailed
-from raftchaos.model.probes import declared
+from raftchaos.model.probes import probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
 from raftchaos.model.probes.kubernetes import KubernetesParameters
 from raftchaos.model.probes.process import ProcessParameters
 from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.patterns import is_like
-from raftchaos.probes.asking import Allowed, CannotAsk
-from raftchaos.probes.kept_secrets import with_secrets
+from raftchaos.patterns import matches_shell_pattern
+from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.kept_secrets import read_secret_headers
 from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.apart import Apart
-from raftchaos.subprocesses.plugin_files import owner_of, program
+from raftchaos.subprocesses.apart import DedicatedThread
+from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
 
-_OUTPUT: Final = 64 * 1024
+_MAX_OUTPUT_BYTES: Final = 64 * 1024
 
 
-class Power:
+class PrivilegedOperation:
     """The privileged operation of one probe. Only one call runs at a time."""
 
-    def __init__(self, probe: ResolvedProbe, policy: Allowed) -> None:
-        self._allowed = policy
-        self._parameters = convert(probe.parameters, declared(probe.type).parameters)
-        self._apart = Apart("what this probe needs of the peer")
-        self._turn = asyncio.Lock()
+    def __init__(self, probe: ResolvedProbe, policy: ProbePolicy) -> None:
+        self._policy = policy
+        self._parameters = convert(probe.parameters, probe_type(probe.type).parameters)
+        self._thread = DedicatedThread("what this probe needs of the peer")
+        self._command_lock = asyncio.Lock()
 
-    async def use(self, key: str) -> Any:
+    async def run(self, key: str) -> Any:
         """Perform the operation for the probe with this key. Raises ProbeUnavailableError or OSError.
 
         Returns:
@@ -54,42 +55,42 @@ class Power:
         parameters = self._parameters
         try:
             if isinstance(parameters, CommandParameters):
-                async with self._turn:
-                    return await _run(parameters.command, key, self._allowed)
+                async with self._command_lock:
+                    return await _run_command(parameters.command, key, self._policy)
             if isinstance(parameters, ProcessParameters):
-                return await self._apart.run(count, parameters.name, parameters.command_line)
+                return await self._thread.run(count_processes, parameters.name, parameters.command_line)
             if isinstance(parameters, KubernetesParameters):
-                return await self._apart.run(pods, parameters)
+                return await self._thread.run(list_pods, parameters)
             if isinstance(parameters, WebParameters):
-                return await self._apart.run(with_secrets, self._allowed.secrets, parameters)
+                return await self._thread.run(read_secret_headers, self._policy.secret_dir, parameters)
         except RaftchaosError as error:
-            raise CannotAsk(HelperFailed(str(error))) from None
-        raise CannotAsk(HelperFailed("it needs no rights of the peer"))
+            raise ProbeUnavailableError(HelperFailed(str(error))) from None
+        raise ProbeUnavailableError(HelperFailed("it needs no rights of the peer"))
 
 
-async def _run(argv: list[str], key: str, policy: Allowed) -> tuple[int | None, str]:
+async def _run_command(argv: list[str], key: str, policy: ProbePolicy) -> tuple[int | None, str]:
     """Run a command from the plug-in directory, and return its exit code and output.
 
     Any process that the command leaves behind in its process group is killed.
     """
-    path = program(policy.plugins, argv[0], for_owner=True)
-    options, variables = owner_of(path)
+    path = plugin_executable(policy.plugin_dir, argv[0], for_owner=True)
+    options, variables = run_as_owner_options(path)
     process = await starting.start_async(
         [str(path), *argv[1:]],
-        starting.small({**variables, "RAFTCHAOS_ID": key}),
+        starting.minimal_environment({**variables, "RAFTCHAOS_ID": key}),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         cwd=path.parent,
         start_new_session=True,
         **options,
     )
-    output = await starting.until_ended(process, _OUTPUT)
+    output = await starting.wait_for_output(process, _MAX_OUTPUT_BYTES)
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     return process.returncode, output
 
 
-def count(name: str | None, command_line: str | None) -> int:
+def count_processes(name: str | None, command_line: str | None) -> int:
     """Return the number of running processes that match both patterns. A pattern of None matches every process.
 
     The patterns work as in process faults. A stopped process, such as one under `process_pause`, is not running.
@@ -101,19 +102,19 @@ def count(name: str | None, command_line: str | None) -> int:
             argv = process.cmdline()
             process_names = (process.name(), argv[0].rpartition("/")[2] if argv else "")
             if (
-                (name is None or any(is_like(name, process_name) for process_name in process_names))
-                and (command_line is None or is_like(command_line, " ".join(argv)))
+                (name is None or any(matches_shell_pattern(name, process_name) for process_name in process_names))
+                and (command_line is None or matches_shell_pattern(command_line, " ".join(argv)))
                 and process.status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_STOPPED)
             ):
                 match_count += 1
     return match_count
 
 
-def pods(parameters: KubernetesParameters) -> list[Json]:
+def list_pods(parameters: KubernetesParameters) -> list[Json]:
     """Return the selected pods, reduced to their status and the metadata that the probe needs."""
-    selected_pods = pods_with(Kubernetes(server_of_pod()), parameters.namespace, parameters.selector or {})
-    return [{"metadata": _known(pod["metadata"]), "status": pod["status"]} for pod in selected_pods]
+    selected_pods = pods_with(Kubernetes(in_cluster_url()), parameters.namespace, parameters.selector or {})
+    return [{"metadata": _minimal_metadata(pod["metadata"]), "status": pod["status"]} for pod in selected_pods]
 
 
-def _known(metadata: Json) -> Json:
+def _minimal_metadata(metadata: Json) -> Json:
     return {name: metadata[name] for name in ("uid", "deletionTimestamp") if name in metadata}

@@ -28,22 +28,22 @@ from raftchaos.model.probe_failures import (
     StoreFailure,
     TooManyOpenRequests,
 )
-from raftchaos.probes.asking import CannotAsk, Means
-from raftchaos.probes.reaching import Way, connect_failure, request_failure
+from raftchaos.probes.asking import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.reaching import ServiceClient, connect_failure, request_failure
 from raftchaos.subprocesses.shielded import shielded
 
-_LATE: Final = 0.1
+_MAX_SEND_DELAY_SECONDS: Final = 0.1
 """A request that is later than this is skipped, because its latency would mostly measure this machine."""
-_LOOK_UP_AGAIN: Final = 1
-_BAD: Final = 400
+_DNS_CACHE_SECONDS: Final = 1
+_MIN_ERROR_STATUS: Final = 400
 
 
-class Ended(NamedTuple):
+class RequestResult(NamedTuple):
     """The result of a request that has received a response or has failed."""
 
-    due: float
+    scheduled_at: float
     """The time for which the request was scheduled, on the event loop's clock."""
-    seconds: float
+    latency_seconds: float
     """The time from `scheduled_at` until the response was complete or the request failed."""
     status: int
     """The HTTP status of the response, or 0 if there is none."""
@@ -51,20 +51,20 @@ class Ended(NamedTuple):
     """The failure, or None if the request succeeded."""
 
     @property
-    def answered(self) -> bool:
+    def has_response(self) -> bool:
         """Whether the service responded, even with an error. For a TCP load, a connection counts as a response."""
         return bool(self.status) or self.failure is None
 
 
-class Sending:
+class LoadGenerator:
     """Sends the requests of one load."""
 
     def __init__(
         self,
         load: LoadParameters,
-        on_result: Callable[[Ended], None],
+        on_result: Callable[[RequestResult], None],
         *,
-        access: Means,
+        access: ProbeAccess,
         has_lease: Callable[[], bool] = lambda: True,
         write: Callable[[], Awaitable[tuple[int, StoreFailure | None]]] | None = None,
     ) -> None:
@@ -77,15 +77,15 @@ class Sending:
                 the HTTP status and the failure.
         """
         self._load = load
-        self._report = on_result
-        self._may = has_lease
+        self._on_result = on_result
+        self._has_lease = has_lease
         self._write = write
-        self._way = Way(access)
-        self._mark = f"raftchaos-{secrets.token_hex(4)}"
-        self._addresses: tuple[float, asyncio.Future[list[AddrInfoType]]] | None = None
-        self._open: dict[int, float] = {}  # The scheduled times, by request number.
-        self._unable: ProbeFailure | None = None  # If this is set, no request can be sent.
-        self.unsent: Counter[ProbeFailure] = Counter()
+        self._client = ServiceClient(access)
+        self._request_id_prefix = f"raftchaos-{secrets.token_hex(4)}"
+        self._cached_lookup: tuple[float, asyncio.Future[list[AddrInfoType]]] | None = None
+        self._open_requests: dict[int, float] = {}  # The scheduled times, by request number.
+        self._setup_failure: ProbeFailure | None = None  # If this is set, no request can be sent.
+        self.unsent_counts: Counter[ProbeFailure] = Counter()
         """The number of requests that this machine did not send, by reason. They say nothing about the service."""
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -93,21 +93,21 @@ class Sending:
         tls: ssl.SSLContext | bool = True
         try:
             if (self._load.url or "").startswith("https:"):
-                tls = await self._way.trust(self._load)
-        except CannotAsk as error:
-            self._unable = error.failure
-        new_session = self._way.session(tls, limit=0, ttl_dns_cache=_LOOK_UP_AGAIN)
+                tls = await self._client.tls_context(self._load)
+        except ProbeUnavailableError as error:
+            self._setup_failure = error.failure
+        new_session = self._client.create_session(tls, limit=0, ttl_dns_cache=_DNS_CACHE_SECONDS)
         async with new_session as session, asyncio.TaskGroup() as group:
-            scheduler = group.create_task(self._arrive(session, group))
+            scheduler = group.create_task(self._schedule_requests(session, group))
             await stop.wait()
             scheduler.cancel()
 
-    def waiting(self) -> list[float]:
+    def open_request_ages(self) -> list[float]:
         """Return the seconds that each open request has waited since its scheduled time."""
         now = asyncio.get_running_loop().time()
-        return [now - scheduled_at for scheduled_at in self._open.values()]
+        return [now - scheduled_at for scheduled_at in self._open_requests.values()]
 
-    async def _arrive(self, session: aiohttp.ClientSession, group: asyncio.TaskGroup) -> None:
+    async def _schedule_requests(self, session: aiohttp.ClientSession, group: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
         rate = self._load.requests_per_second
         started_at = loop.time()
@@ -116,18 +116,20 @@ class Sending:
             scheduled_at = started_at + request_number / rate
             await asyncio.sleep(scheduled_at - loop.time())
             delay = loop.time() - scheduled_at
-            if delay > _LATE:
+            if delay > _MAX_SEND_DELAY_SECONDS:
                 missed_count = max(1, int(delay * rate))
-                self.unsent[SenderOverloaded()] += missed_count
+                self.unsent_counts[SenderOverloaded()] += missed_count
                 request_number += missed_count
                 continue
-            if self._unable or not self._may():
-                self.unsent[self._unable or SenderWithoutLease()] += 1
-            elif len(self._open) < limits.LOAD_OPEN:
-                self._open[request_number] = scheduled_at
+            if self._setup_failure or not self._has_lease():
+                self.unsent_counts[self._setup_failure or SenderWithoutLease()] += 1
+            elif len(self._open_requests) < limits.MAX_OPEN_LOAD_REQUESTS:
+                self._open_requests[request_number] = scheduled_at
                 group.create_task(self._send(session, request_number, scheduled_at))
             else:
-                self._report(Ended(scheduled_at, delay, 0, TooManyOpenRequests(limits.LOAD_OPEN)))
+                self._on_result(
+                    RequestResult(scheduled_at, delay, 0, TooManyOpenRequests(limits.MAX_OPEN_LOAD_REQUESTS))
+                )
             request_number += 1
 
     async def _send(self, session: aiohttp.ClientSession, request_number: int, scheduled_at: float) -> None:
@@ -141,25 +143,25 @@ class Sending:
                 if self._write is not None:
                     status, failure = await self._write()
                 elif load.url is None:
-                    seconds_held_open = await self._connect(deadline)
+                    seconds_held_open = await self._check_tcp(deadline)
                 else:
-                    status = await self._request(session, load.url, f"{self._mark}-{request_number}")
-                    failure = ErrorStatus(status) if status >= _BAD else None
+                    status = await self._send_http(session, load.url, f"{self._request_id_prefix}-{request_number}")
+                    failure = ErrorStatus(status) if status >= _MIN_ERROR_STATUS else None
         except TimeoutError:
             failure = ResponseTimeout(load.timeout_seconds)
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            if local_failure := self._way.local_failure(getattr(error, "os_error", error)):
-                self.unsent[local_failure] += 1
+            if local_failure := self._client.local_failure(getattr(error, "os_error", error)):
+                self.unsent_counts[local_failure] += 1
                 return
             if isinstance(error, aiohttp.ClientError | ValueError):
                 failure = request_failure(error)
             else:
                 failure = connect_failure(error)
         finally:
-            del self._open[request_number]
-        self._report(Ended(scheduled_at, loop.time() - scheduled_at - seconds_held_open, status, failure))
+            del self._open_requests[request_number]
+        self._on_result(RequestResult(scheduled_at, loop.time() - scheduled_at - seconds_held_open, status, failure))
 
-    async def _request(self, session: aiohttp.ClientSession, url: str, request_id: str) -> int:
+    async def _send_http(self, session: aiohttp.ClientSession, url: str, request_id: str) -> int:
         load = self._load
         headers = {"User-Agent": "raftchaos", **(load.headers or {}), "X-Request-ID": request_id}
         async with session.request(
@@ -169,10 +171,10 @@ class Sending:
                 pass
             return response.status
 
-    async def _connect(self, deadline: asyncio.Timeout) -> float:
+    async def _check_tcp(self, deadline: asyncio.Timeout) -> float:
         now = asyncio.get_running_loop().time()
-        if self._addresses is None or now - self._addresses[0] > _LOOK_UP_AGAIN:
+        if self._cached_lookup is None or now - self._cached_lookup[0] > _DNS_CACHE_SECONDS:
             host, port = parse_address(self._load.address or "")
-            self._addresses = now, asyncio.ensure_future(self._way.look_up(host, port))
-        addresses = await shielded(self._addresses[1])
-        return await self._way.open(addresses, deadline)
+            self._cached_lookup = now, asyncio.ensure_future(self._client.resolve(host, port))
+        addresses = await shielded(self._cached_lookup[1])
+        return await self._client.check_addresses(addresses, deadline)

@@ -19,124 +19,124 @@ from raftchaos.model.probe_failures import (
     ResponseTimeout,
     UnsupportedProbe,
 )
-from raftchaos.model.probes import declared
+from raftchaos.model.probes import probe_type as declared
 from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.probes.asking import Allowed, CannotAsk, Means, Question
-from raftchaos.probes.http import HttpQuestion
-from raftchaos.probes.kubernetes import KubernetesQuestion
-from raftchaos.probes.local import CommandQuestion, FileQuestion, ProcessQuestion
-from raftchaos.probes.main_line import Main
-from raftchaos.probes.means import Own
-from raftchaos.probes.messages import Answered, Asked, ProbeResult
-from raftchaos.probes.monitoring import AlertQuestion, PrometheusQuestion
-from raftchaos.probes.tcp import TcpQuestion
+from raftchaos.probes.asking import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
+from raftchaos.probes.http import HttpProber
+from raftchaos.probes.kubernetes import KubernetesProber
+from raftchaos.probes.local import CommandProber, FileProber, ProcessProber
+from raftchaos.probes.main_line import MainProcessChannel
+from raftchaos.probes.means import DirectAccess
+from raftchaos.probes.messages import ProbeAssignment, ProbeReport, ProbeResult
+from raftchaos.probes.monitoring import AlertProber, PrometheusProber
+from raftchaos.probes.tcp import TcpProber
 
 log = logging.getLogger(__name__)
 
-QUESTIONS: Final[dict[str, Callable[[Any, Any, Means], Question]]] = {
-    "http": HttpQuestion,
-    "tcp": TcpQuestion,
-    "prometheus": PrometheusQuestion,
-    "alert": AlertQuestion,
-    "kubernetes": KubernetesQuestion,
-    "command": CommandQuestion,
-    "process": ProcessQuestion,
-    "file": FileQuestion,
+PROBERS: Final[dict[str, Callable[[Any, Any, ProbeAccess], Prober]]] = {
+    "http": HttpProber,
+    "tcp": TcpProber,
+    "prometheus": PrometheusProber,
+    "alert": AlertProber,
+    "kubernetes": KubernetesProber,
+    "command": CommandProber,
+    "process": ProcessProber,
+    "file": FileProber,
 }
 """The prober for each probe type that runs in this process. The main process handles the other types itself."""
 
-_LATE: Final = 0.5
+_MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
 """If this process notices a timeout later than this, it does not blame the service for the missing response."""
 
 
-class Asker:
+class ProbeRunner:
     """Runs each probe immediately and then at its interval. The checks of one probe never overlap."""
 
-    def __init__(self, access: Allowed | Means, on_result: Callable[[ProbeResult], None]) -> None:
+    def __init__(self, access: ProbePolicy | ProbeAccess, on_result: Callable[[ProbeResult], None]) -> None:
         """Create a runner without probes. `access` is passed to `create_prober`."""
-        self._allowed = access
-        self._tell = on_result
-        self._asked: dict[str, tuple[ResolvedProbe, asyncio.Task[None]]] = {}
+        self._access = access
+        self._on_result = on_result
+        self._running: dict[str, tuple[ResolvedProbe, asyncio.Task[None]]] = {}
 
-    def ask(self, probes: Mapping[str, ResolvedProbe]) -> None:
+    def set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
         """Replace the set of probes. Unchanged probes keep running."""
-        for key, (probe, task) in list(self._asked.items()):
+        for key, (probe, task) in list(self._running.items()):
             if probes.get(key) != probe:
                 task.cancel()
-                del self._asked[key]
-        new_keys = sorted(probes.keys() - self._asked.keys())
+                del self._running[key]
+        new_keys = sorted(probes.keys() - self._running.keys())
         for index, key in enumerate(new_keys):
-            task = asyncio.create_task(self._repeat(key, probes[key], index / len(new_keys)))
-            self._asked[key] = probes[key], task
+            task = asyncio.create_task(self._run_repeatedly(key, probes[key], index / len(new_keys)))
+            self._running[key] = probes[key], task
 
-    async def _repeat(self, key: str, probe: ResolvedProbe, stagger: float) -> None:
+    async def _run_repeatedly(self, key: str, probe: ResolvedProbe, stagger: float) -> None:
         """Run a probe until this task is canceled.
 
         Args:
             stagger: The fraction by which the first interval is shortened. Probes that always ran at the same moment
                 would delay each other, which would make their services seem slow.
         """
-        prober = question_of(probe, self._allowed)
+        prober = create_prober(probe, self._access)
         next_check_at = time.monotonic() - stagger * probe.interval_seconds
         try:
             while True:
-                self._tell(await reading(key, probe, prober))
+                self._on_result(await run_probe_once(key, probe, prober))
                 next_check_at = max(next_check_at + probe.interval_seconds, time.monotonic())
                 await asyncio.sleep(next_check_at - time.monotonic())
         finally:
             await prober.close()
 
 
-class _Unreadable(Question):
+class _UnsupportedProber(Prober):
     """The prober for a probe that only a newer release understands. Its result is always unknown."""
 
-    async def ask(self) -> ProbeFailure | None:
-        raise CannotAsk(UnsupportedProbe())
+    async def check(self) -> ProbeFailure | None:
+        raise ProbeUnavailableError(UnsupportedProbe())
 
 
-def question_of(probe: ResolvedProbe, access: Allowed | Means) -> Question:
+def create_prober(probe: ResolvedProbe, access: ProbePolicy | ProbeAccess) -> Prober:
     """Create the prober for a probe.
 
     Args:
         access: The prober's `ProbeAccess`, or a `ProbePolicy` under which it uses the rights of this process.
     """
-    if probe.type not in QUESTIONS:
-        return _Unreadable()
+    if probe.type not in PROBERS:
+        return _UnsupportedProber()
     probe_type = declared(probe.type)
     try:
         parameters = convert(probe.parameters, probe_type.parameters)
         expect = convert(probe.expect, probe_type.expect)
     except ValueError:
-        return _Unreadable()
-    if isinstance(access, Allowed):
-        access = Own(access, probe)
-    return QUESTIONS[probe.type](parameters, expect, access)
+        return _UnsupportedProber()
+    if isinstance(access, ProbePolicy):
+        access = DirectAccess(access, probe)
+    return PROBERS[probe.type](parameters, expect, access)
 
 
-async def reading(key: str, probe: ResolvedProbe, prober: Question) -> ProbeResult:
+async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> ProbeResult:
     """Run a probe once, within its timeout."""
     started = time.monotonic()
-    prober.found = None
+    prober.measured_value = None
     prober.key = key
     try:
-        async with asyncio.timeout(probe.timeout_seconds) as prober.patience:
-            failure = await prober.ask()
-    except CannotAsk as error:
+        async with asyncio.timeout(probe.timeout_seconds) as prober.timeout:
+            failure = await prober.check()
+    except ProbeUnavailableError as error:
         failure = error.failure
     except TimeoutError:
         failure = _timeout_failure(probe, prober, time.monotonic() - started)
     except Exception as error:  # An unforeseen response must not end the other probes.
         log.exception("the probe %s could not be run", probe.name)
         failure = ProbeCrashed(repr(error))
-    value = prober.found
+    value = prober.measured_value
     if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
         value = None
     return ProbeResult(key, failure, 1000 * (time.monotonic() - started), value)
 
 
-def _timeout_failure(probe: ResolvedProbe, prober: Question, elapsed_seconds: float) -> ProbeFailure:
+def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: float) -> ProbeFailure:
     """Blame a timeout on the service, unless this process woke up late or was waiting for something else."""
-    if elapsed_seconds > probe.timeout_seconds + _LATE:
+    if elapsed_seconds > probe.timeout_seconds + _MAX_WAKEUP_DELAY_SECONDS:
         return MeasurementTimeout(probe.timeout_seconds, "cpu")
     operation = prober.pending_operation()
     if operation is not None:
@@ -144,7 +144,7 @@ def _timeout_failure(probe: ResolvedProbe, prober: Question, elapsed_seconds: fl
     return ResponseTimeout(probe.timeout_seconds)
 
 
-async def ask_probes(channel: Main, access: Means) -> None:
+async def run_probes(channel: MainProcessChannel, access: ProbeAccess) -> None:
     """Run the probes that the main process assigns, until it disconnects."""
-    runner = Asker(access, lambda result: channel.tell(Answered((result,))))
-    await channel.hear(Asked, lambda message: runner.ask(message.probes), Answered)
+    runner = ProbeRunner(access, lambda result: channel.send(ProbeReport((result,))))
+    await channel.serve(ProbeAssignment, lambda message: runner.set_probes(message.probes), ProbeReport)

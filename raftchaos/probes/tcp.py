@@ -7,28 +7,28 @@ import time
 from raftchaos.address import parse_address
 from raftchaos.model.probe_failures import PendingOperation, ProbeFailure
 from raftchaos.model.probes.tcp import TcpExpected, TcpParameters
-from raftchaos.probes.asking import Means, Question
+from raftchaos.probes.asking import ProbeAccess, Prober
 from raftchaos.probes.http import check_latency
-from raftchaos.probes.reaching import Unreached, Way
+from raftchaos.probes.reaching import ServiceClient, ServiceUnreachableError
 
 
-class TcpQuestion(Question):
+class TcpProber(Prober):
     """The prober for `tcp` probes. It opens a connection and closes it without sending anything."""
 
-    def __init__(self, parameters: TcpParameters, expect: TcpExpected, access: Means) -> None:
+    def __init__(self, parameters: TcpParameters, expect: TcpExpected, access: ProbeAccess) -> None:
         self._address = parse_address(parameters.address)
         self._expect = expect
-        self._way = Way(access)
+        self._client = ServiceClient(access)
 
-    async def ask(self) -> ProbeFailure | None:
+    async def check(self) -> ProbeFailure | None:
         """Open one connection and check how long that took."""
         started = time.monotonic()
         try:
-            seconds_held_open = await self._way.connect(*self._address, self.patience)
-        except Unreached as error:
+            seconds_held_open = await self._client.check_connection(*self._address, self.timeout)
+        except ServiceUnreachableError as error:
             return error.failure
         return check_latency(self._expect.below_ms, 1000 * (time.monotonic() - started - seconds_held_open))
 
     def pending_operation(self) -> PendingOperation | None:
         """Return the local preparation that is still under way, such as a DNS lookup."""
-        return self._way.pending_operation
+        return self._client.pending_operation

@@ -17,9 +17,9 @@ from raftchaos import limits, logs
 from raftchaos.clock import SystemClock
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.guard import guard_reaper
+from raftchaos.proxy.guard import keep_reaper_running
 from raftchaos.proxy.server import ControlServer
-from raftchaos.subprocesses.starting import event_loop
+from raftchaos.subprocesses.starting import new_event_loop
 
 
 def main() -> int:
@@ -27,15 +27,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="raftchaos.proxy", description="the data plane of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=Path, help="path of the control socket")
     parser.add_argument(
-        "--orphan-seconds", type=float, default=limits.PROXY_ORPHAN, help="exit after this long without a main process"
+        "--orphan-seconds",
+        type=float,
+        default=limits.PROXY_ORPHAN_TIMEOUT,
+        help="exit after this long without a main process",
     )
     parser.add_argument("--reaper-command", default="[]", help="what starts a reaper, as a JSON list")
     parser.add_argument("--reaper-lock", type=Path, help="the file that a running reaper has locked")
     arguments = parser.parse_args()
-    log_buffer = logs.set_up_kept()
+    log_buffer = logs.set_up_buffered()
     prepare_process()
     try:
-        with asyncio.Runner(loop_factory=event_loop) as runner:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(serve(arguments, log_buffer))
     except RaftchaosError as error:
         sys.stderr.write(f"{error}\n")
@@ -43,7 +46,7 @@ def main() -> int:
     return 0
 
 
-async def serve(arguments: argparse.Namespace, log_buffer: logs.Kept) -> None:
+async def serve(arguments: argparse.Namespace, log_buffer: logs.RingBufferHandler) -> None:
     """Run the control server and the data plane.
 
     They stop on SIGTERM or SIGINT, on a `shutdown` request, or when no main process has been connected for too long.
@@ -61,7 +64,7 @@ async def serve(arguments: argparse.Namespace, log_buffer: logs.Kept) -> None:
         return
     async with asyncio.TaskGroup() as group:
         watchdog = group.create_task(
-            guard_reaper(data_plane.table, reaper_command, arguments.reaper_lock, data_plane.faulty)
+            keep_reaper_running(data_plane.fault_table, reaper_command, arguments.reaper_lock, data_plane.has_faults)
         )
         try:
             await server.run()

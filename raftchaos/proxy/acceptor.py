@@ -16,37 +16,40 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from raftchaos import limits
-from raftchaos.identity.tls_listener import unfailing
-from raftchaos.identity.tls_termination import Termination
-from raftchaos.proxy.sides import RESET
+from raftchaos.identity.tls_listener import guard_protocol_factory
+from raftchaos.identity.tls_termination import TlsTermination
+from raftchaos.proxy.sides import LINGER_RESET
 
-_COME: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+_ERRNOS_WITH_CLIENT: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 """The errors of accept(2) that show that a client has arrived, although it could not be accepted."""
-_LISTEN_RETRY: Final = 0.5
+_LISTEN_RETRY_SECONDS: Final = 0.5
 """The pause before listening again, after another process took the port or file descriptors ran out."""
 
 log = logging.getLogger("raftchaos.proxy")
 
 
-Greeting = tuple[float, Termination | None]
+HandshakeOverride = tuple[float, TlsTermination | None]
 """The delay in seconds before a handshake, and the TLS settings to use instead of the usual ones, if any."""
 
 
-def _options(tls: Termination | None) -> dict[str, Any]:
+def _tls_options(tls: TlsTermination | None) -> dict[str, Any]:
     """Return the keyword arguments that make the event loop terminate TLS."""
     if tls is None:
         return {}
-    timeouts = {"ssl_handshake_timeout": limits.PROXY_CONNECT, "ssl_shutdown_timeout": limits.PROXY_TLS_END}
+    timeouts = {
+        "ssl_handshake_timeout": limits.PROXY_CONNECT_TIMEOUT,
+        "ssl_shutdown_timeout": limits.TLS_SHUTDOWN_TIMEOUT,
+    }
     return {"ssl": tls.context, **timeouts}
 
 
-class _Server(Protocol):
+class _Closable(Protocol):
     """An asyncio server or a `_PendingConnectionWatcher`."""
 
     def close(self) -> None: ...
 
 
-class _Watch:
+class _PendingConnectionWatcher:
     """Calls a function whenever a connection is waiting to be accepted."""
 
     def __init__(self, sock: socket.socket, on_pending: Callable[[], None]) -> None:
@@ -58,26 +61,26 @@ class _Watch:
         self._loop.remove_reader(self._sock)
 
 
-class Acceptor:
+class ProxyListener:
     """Accepts connections from a listening socket. The caller keeps ownership of the socket."""
 
     def __init__(
         self,
         sock: socket.socket,
         protocol_factory: Callable[[], asyncio.Protocol],
-        tls: Termination | None = None,
+        tls: TlsTermination | None = None,
         on_pending: Callable[[], None] | None = None,
     ) -> None:
         """Create a listener, which starts in manual mode if `on_pending` is given."""
         self._sock = sock
-        self._connected = unfailing(protocol_factory)
+        self._protocol_factory = guard_protocol_factory(protocol_factory)
         self._tls = tls
-        self._open = True
-        self._come = on_pending
-        self._servers: list[_Server] = []
-        self._opening: asyncio.Task[None] | None = None
-        self._greeting: set[asyncio.Task[object]] = set()
-        self._hurry = asyncio.Event()
+        self._should_listen = True
+        self._on_pending = on_pending
+        self._servers: list[_Closable] = []
+        self._reopen_task: asyncio.Task[None] | None = None
+        self._handshake_tasks: set[asyncio.Task[object]] = set()
+        self._delays_ended = asyncio.Event()
 
     async def start(self) -> None:
         """Start accepting connections.
@@ -85,21 +88,25 @@ class Acceptor:
         Raises:
             OSError: The socket cannot listen, or there are no free file descriptors.
         """
-        self._share_port(True)
-        if self._come is not None:
+        self._set_reuse_address(True)
+        if self._on_pending is not None:
             self._sock.listen(limits.PROXY_BACKLOG)
-            self._servers.append(_Watch(self._sock, self._come))
+            self._servers.append(_PendingConnectionWatcher(self._sock, self._on_pending))
             return
         # The loop closes the sockets that it is given, so it gets duplicates. The original must stay open for the next
         # main process.
         loop = asyncio.get_running_loop()
-        options = _options(self._tls)
+        options = _tls_options(self._tls)
         try:
             # uvloop accepts only one connection per server and loop iteration, and iterations are slow under load.
             # Several servers on the same socket accept several connections at a time.
-            while self._open and len(self._servers) < limits.PROXY_ACCEPTS:
+            while self._should_listen and len(self._servers) < limits.PROXY_ACCEPT_BATCH:
                 server = await loop.create_server(
-                    self._accept, sock=self._sock.dup(), backlog=limits.PROXY_BACKLOG, start_serving=False, **options
+                    self._create_protocol,
+                    sock=self._sock.dup(),
+                    backlog=limits.PROXY_BACKLOG,
+                    start_serving=False,
+                    **options,
                 )
                 # Register it first, so that it is closed even if starting fails.
                 self._servers.append(server)
@@ -108,18 +115,18 @@ class Acceptor:
             self._close_servers()
             raise
 
-    def _accept(self) -> asyncio.Protocol:
+    def _create_protocol(self) -> asyncio.Protocol:
         if self._tls is not None:
             self._tls.refresh()
-        return self._connected()
+        return self._protocol_factory()
 
     async def stop(self) -> None:
         """Stop accepting connections. If the socket is listening, it continues to listen."""
-        if self._opening is not None:
-            self._opening.cancel()
-            await asyncio.gather(self._opening, return_exceptions=True)
+        if self._reopen_task is not None:
+            self._reopen_task.cancel()
+            await asyncio.gather(self._reopen_task, return_exceptions=True)
         self._close_servers()
-        for task in self._greeting:
+        for task in self._handshake_tasks:
             task.cancel()
 
     def set_open(self, is_open: bool, on_pending: Callable[[], None] | None = None) -> None:
@@ -128,26 +135,26 @@ class Acceptor:
         Closing refuses new connections and resets those in the backlog. With `on_pending`, an open listener is in
         manual mode: it accepts nothing by itself, and calls `on_pending` while a connection is waiting.
         """
-        if (is_open, on_pending) == (self._open, self._come):
+        if (is_open, on_pending) == (self._should_listen, self._on_pending):
             return
-        self._open = is_open
-        self._come = on_pending
+        self._should_listen = is_open
+        self._on_pending = on_pending
         if not is_open:
-            self._take_down()
+            self._stop_listening()
             return
         self._close_servers()
-        if self._opening is None or self._opening.done():
-            self._share_port(True)
+        if self._reopen_task is None or self._reopen_task.done():
+            self._set_reuse_address(True)
             with contextlib.suppress(OSError):  # `_reopen` retries. New connections wait in the backlog.
                 self._sock.listen(limits.PROXY_BACKLOG)
-            self._opening = asyncio.get_running_loop().create_task(self._reopen())
+            self._reopen_task = asyncio.get_running_loop().create_task(self._reopen())
 
-    def hurry(self) -> None:
+    def end_handshake_delays(self) -> None:
         """Start all delayed handshakes now."""
-        self._hurry.set()
-        self._hurry = asyncio.Event()
+        self._delays_ended.set()
+        self._delays_ended = asyncio.Event()
 
-    def turn_away(self) -> tuple[int, list[socket.socket]]:
+    def accept_for_reset(self) -> tuple[int, list[socket.socket]]:
         """Accept the waiting connections, without TLS, and make them send a reset when they are closed.
 
         Return the number of clients that arrived, and the sockets of those that could be accepted.
@@ -157,12 +164,12 @@ class Acceptor:
             try:
                 accepted, _ = self._sock.accept()
             except OSError as error:  # Usually none is left, but a client that cannot be accepted counts too.
-                return len(sockets) + (error.errno in _COME), sockets
-            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+                return len(sockets) + (error.errno in _ERRNOS_WITH_CLIENT), sockets
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
             sockets.append(accepted)
         return len(sockets), sockets
 
-    def greet(self, handle: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
+    def accept_pending(self, handle: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
         """Accept the waiting connections, and run `handle` in a task for each, with the client's IP address."""
         for _ in range(limits.PROXY_BACKLOG):
             try:
@@ -172,17 +179,17 @@ class Acceptor:
             except OSError as error:
                 if error.errno != errno.ECONNABORTED:  # File descriptors have run out, so pause for a moment.
                     self._close_servers()
-                    self._opening = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY))
+                    self._reopen_task = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY_SECONDS))
                 return
             accepted.setblocking(False)
             task = asyncio.get_running_loop().create_task(handle(accepted, address[0]))
-            self._greeting.add(task)
-            task.add_done_callback(self._greeting.discard)
+            self._handshake_tasks.add(task)
+            task.add_done_callback(self._handshake_tasks.discard)
 
     async def admit(
         self,
         accepted: socket.socket,
-        override: Greeting,
+        override: HandshakeOverride,
         protocol_factory: Callable[[], asyncio.Protocol] | None = None,
     ) -> bool:
         """Serve a connection from `accept_pending`, optionally with a different protocol factory.
@@ -193,19 +200,21 @@ class Acceptor:
         tls = override_tls or self._tls
         if delay:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._hurry.wait(), delay)
+                await asyncio.wait_for(self._delays_ended.wait(), delay)
         if tls is not None:
             tls.refresh()
         try:
             loop = asyncio.get_running_loop()
-            await loop.connect_accepted_socket(protocol_factory or self._connected, accepted, **_options(tls))
+            await loop.connect_accepted_socket(
+                protocol_factory or self._protocol_factory, accepted, **_tls_options(tls)
+            )
         except OSError:
             return False
         return True
 
-    def _take_down(self) -> None:
+    def _stop_listening(self) -> None:
         self._close_servers()
-        self._share_port(False)
+        self._set_reuse_address(False)
         # Linux refuses to shut down a socket that does not listen, but remembers the attempt: every connection that the
         # socket accepts later would be shut down from the start.
         if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
@@ -216,7 +225,7 @@ class Acceptor:
             server.close()
         self._servers.clear()
 
-    def _share_port(self, enabled: bool) -> None:
+    def _set_reuse_address(self, enabled: bool) -> None:
         """Set SO_REUSEADDR (see socket(7)).
 
         It must be off while the socket is not listening, or any server could take the port. It must be on to listen
@@ -228,11 +237,11 @@ class Acceptor:
         """Listen again after `delay` seconds. If another process has taken the port, retry until it is free."""
         if delay:  # Without a delay, listen in this loop iteration, before the change is reported as done.
             await asyncio.sleep(delay)
-        while self._open and not self._servers:
+        while self._should_listen and not self._servers:
             try:
                 await self.start()
             except OSError as error:
                 log.error("the proxy cannot listen again: %s", error)
-                await asyncio.sleep(_LISTEN_RETRY)
-        if not self._open:
-            self._take_down()
+                await asyncio.sleep(_LISTEN_RETRY_SECONDS)
+        if not self._should_listen:
+            self._stop_listening()

@@ -10,80 +10,80 @@ from collections.abc import Iterable, Iterator
 
 from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.http2 import speaks_http2
-from raftchaos.proxy.probing import SILENT, FirstWords
-from raftchaos.proxy.toxic import Client, Fault, Toxic
-from raftchaos.proxy.tracking import Tracker
+from raftchaos.proxy.http2 import may_be_server_preface
+from raftchaos.proxy.probing import SILENCE_TIMEOUT_SECONDS, KubeletDetector
+from raftchaos.proxy.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.tracking import Http1Tracker
 
 
-class Attachment:
+class ToxicChain:
     """The toxics of one connection, in the order of their faults."""
 
     __slots__ = (
-        "_address",
-        "_by_fault",
-        "_messages",
-        "_sampled",
-        "enders",
-        "first",
-        "fresh",
-        "of_clients",
-        "of_proxy",
-        "on_bytes",
-        "silent_at",
+        "_client_address",
+        "_in_sample",
+        "_toxic_by_fault",
+        "_tracker",
+        "acts_on_bytes_only",
+        "awaits_server_name",
+        "closing_toxics",
+        "is_new",
+        "is_real_client",
+        "kubelet_detector",
+        "proxy_faults",
+        "silence_deadline",
         "toxics",
-        "unnamed",
     )
 
-    def __init__(self, tracker: Tracker) -> None:
-        self._messages = tracker
-        self._address = ""
-        self._by_fault: dict[Fault, Toxic | None] = {}
-        self._sampled: dict[Fault, bool] = {}  # This has an entry for each fault that samples connections.
-        self.of_proxy: list[Fault] = []
+    def __init__(self, tracker: Http1Tracker) -> None:
+        self._tracker = tracker
+        self._client_address = ""
+        self._toxic_by_fault: dict[TrafficFault, Toxic | None] = {}
+        self._in_sample: dict[TrafficFault, bool] = {}  # This has an entry for each fault that samples connections.
+        self.proxy_faults: list[TrafficFault] = []
         """All faults on the proxy. Call `update` after changing them."""
         self.toxics: list[Toxic] = []
         """The toxics of the faults that selected this connection."""
-        self.enders: list[Toxic] = []
+        self.closing_toxics: list[Toxic] = []
         """The subset of `toxics` that may close the connection."""
-        self.on_bytes = False
+        self.acts_on_bytes_only = False
         """Whether there is at least one toxic, and all of them act only on bytes."""
-        self.fresh = True
+        self.is_new = True
         """The value of `ClientInfo.is_new` for faults that are attached now."""
-        self.first: FirstWords | None = None
+        self.kubelet_detector: KubeletDetector | None = None
         """The detector, for as long as it is unclear whether the connection is a kubelet probe."""
-        self.silent_at = NEVER
+        self.silence_deadline = NEVER
         """The time at which a connection that is still silent counts as a real client's."""
-        self.of_clients = True
+        self.is_real_client = True
         """Whether the connection comes from a real client. While this is false, faults that spare probes are left out.
         """
-        self.unnamed = False
+        self.awaits_server_name = False
         """Whether a fault is waiting for the client's TLS server name."""
 
-    def open(self, faults: Iterable[Fault], address: str, now: float) -> None:
+    def open(self, faults: Iterable[TrafficFault], address: str, now: float) -> None:
         """Initialize the chain for a new connection from an IP address, given the faults on the proxy."""
-        self._address = address
-        self.of_proxy = list(faults)
-        if spared_probes := [probe for fault in self.of_proxy for probe in fault.spares]:
-            self.first = FirstWords(spared_probes)
-            self.silent_at = now + SILENT
-            self.of_clients = False
+        self._client_address = address
+        self.proxy_faults = list(faults)
+        if spared_probes := [probe for fault in self.proxy_faults for probe in fault.spared_probes]:
+            self.kubelet_detector = KubeletDetector(spared_probes)
+            self.silence_deadline = now + SILENCE_TIMEOUT_SECONDS
+            self.is_real_client = False
 
     def is_kubelet(self, direction: int, data: bytes) -> bool | None:
         """Return whether the first data shows a kubelet probe, or None if more data is needed.
 
         On a probe's connection the service never speaks first, except to send its HTTP/2 settings.
         """
-        assert self.first is not None
+        assert self.kubelet_detector is not None
         if direction == UPSTREAM:
-            return self.first.of_kubelet(data)
-        return None if speaks_http2(data) else False
+            return self.kubelet_detector.is_kubelet(data)
+        return None if may_be_server_preface(data) else False
 
-    def know(self, *, is_real_client: bool) -> None:
+    def set_client_kind(self, *, is_real_client: bool) -> None:
         """Record whether the connection comes from a real client or from the kubelet."""
-        self.first = None
-        self.silent_at = NEVER
-        self.of_clients = is_real_client
+        self.kubelet_detector = None
+        self.silence_deadline = NEVER
+        self.is_real_client = is_real_client
 
     def update(self, now: float) -> Iterator[Toxic]:
         """Attach the faults that apply now, and detach the others.
@@ -91,48 +91,48 @@ class Attachment:
         This generator yields each detached toxic, because that toxic may want to close the connection. The update is
         complete only when the generator is exhausted.
         """
-        faults = [fault for fault in self.of_proxy if self.of_clients or not fault.spares]
-        self.unnamed = self._messages.host is None and any(fault.match.hosts for fault in faults)
-        if self.unnamed:
+        faults = [fault for fault in self.proxy_faults if self.is_real_client or not fault.spared_probes]
+        self.awaits_server_name = self._tracker.host is None and any(fault.match.hosts for fault in faults)
+        if self.awaits_server_name:
             faults = [fault for fault in faults if not fault.match.hosts]
-        previous = self._by_fault
-        self._by_fault = {
+        previous = self._toxic_by_fault
+        self._toxic_by_fault = {
             fault: previous[fault] if fault in previous else self._new_toxic(fault, now) for fault in faults
         }
         for fault, toxic in previous.items():
-            if toxic is not None and fault not in self._by_fault:
-                toxic.gone = True
-                self._succeed(fault, toxic)
-                toxic.leave(now)
-                toxic.closed()
+            if toxic is not None and fault not in self._toxic_by_fault:
+                toxic.is_reverted = True
+                self._hand_over_state(fault, toxic)
+                toxic.on_revert(now)
+                toxic.on_close()
                 yield toxic
-        self.toxics = toxics = [toxic for toxic in self._by_fault.values() if toxic is not None]
-        self.enders = [toxic for toxic in toxics if toxic.ends]
-        self.on_bytes = bool(toxics) and all(toxic.on_bytes for toxic in toxics)
-        memberships = [sampled for fault, sampled in self._sampled.items() if fault in self._by_fault]
-        self._messages.sampled = any(memberships) if memberships else None
+        self.toxics = toxics = [toxic for toxic in self._toxic_by_fault.values() if toxic is not None]
+        self.closing_toxics = [toxic for toxic in toxics if toxic.may_close]
+        self.acts_on_bytes_only = bool(toxics) and all(toxic.acts_on_bytes_only for toxic in toxics)
+        memberships = [sampled for fault, sampled in self._in_sample.items() if fault in self._toxic_by_fault]
+        self._tracker.sampled = any(memberships) if memberships else None
 
-    def drop(self) -> None:
+    def close(self) -> None:
         """Detach all toxics because the connection has closed."""
         for toxic in self.toxics:
-            toxic.closed()
-        self._by_fault = {}
+            toxic.on_close()
+        self._toxic_by_fault = {}
         self.toxics = []
-        self.enders = []
-        self.unnamed = False
-        self.on_bytes = False
+        self.closing_toxics = []
+        self.awaits_server_name = False
+        self.acts_on_bytes_only = False
 
-    def _succeed(self, fault: Fault, toxic: Toxic) -> None:
+    def _hand_over_state(self, fault: TrafficFault, toxic: Toxic) -> None:
         """Pass the state of a detached toxic to the toxic of the fault that replaces it, if there is one."""
-        for other_fault, successor in self._by_fault.items():
+        for other_fault, successor in self._toxic_by_fault.items():
             if fault.order and other_fault.order == fault.order and successor is not None:
-                successor.succeed(toxic)
+                successor.take_over_from(toxic)
 
-    def _new_toxic(self, fault: Fault, now: float) -> Toxic | None:
-        tracker = self._messages
-        toxic = fault.attach(Client(self._address, self.fresh, tracker.host or "", self._sampled), now)
+    def _new_toxic(self, fault: TrafficFault, now: float) -> Toxic | None:
+        tracker = self._tracker
+        toxic = fault.attach(ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample), now)
         if toxic is not None:
-            if tracker.kind and not tracker.unfollowed:
-                toxic.not_http(tracker.kind)
-            tracker.tell_remarks(toxic)
+            if tracker.non_http_counter and not tracker.unparsed_counter:
+                toxic.on_not_http(tracker.non_http_counter)
+            tracker.replay_protocol_notes(toxic)
         return toxic

@@ -10,16 +10,16 @@ from typing import Final
 
 from raftchaos.model.proxy_faults.grpc import HTTP_STATUSES
 from raftchaos.proxy.commands import DOWNSTREAM
-from raftchaos.proxy.delayline import NEVER, DelayLine
+from raftchaos.proxy.delayline import NEVER, DelayQueue
 from raftchaos.proxy.heads import RequestHead
-from raftchaos.proxy.http1_messages import Watcher
-from raftchaos.proxy.http2 import Fields
+from raftchaos.proxy.http1_messages import ExchangeObserver
+from raftchaos.proxy.http2 import HeaderList
 
-_PREFIX: Final = 5  # A compression flag and a four-byte length precede each gRPC message.
-_GRPC: Final = b"application/grpc"
+_MESSAGE_PREFIX_BYTES: Final = 5  # A compression flag and a four-byte length precede each gRPC message.
+_GRPC_CONTENT_TYPE: Final = b"application/grpc"
 
 
-def status_of(fields: Fields) -> int | None:
+def grpc_to_http_status(fields: HeaderList) -> int | None:
     """Return the HTTP equivalent of the `grpc-status` field, or None if there is no such field."""
     code = dict(fields).get(b"grpc-status")
     if code is None:
@@ -29,66 +29,66 @@ def status_of(fields: Fields) -> int | None:
     return 500  # Any other code is treated like UNKNOWN.
 
 
-class MessageCounter:
+class GrpcMessageCounter:
     """Finds the message boundaries in one direction of a gRPC call."""
 
-    __slots__ = ("_head", "_left", "count")
+    __slots__ = ("_prefix", "_remaining", "count")
 
     def __init__(self) -> None:
-        self._head = b""
-        self._left = -1  # The missing bytes of the current message, or -1 while its prefix is incomplete.
+        self._prefix = b""
+        self._remaining = -1  # The missing bytes of the current message, or -1 while its prefix is incomplete.
         self.count = 0
         """The number of complete messages so far."""
 
-    def ends(self, data: bytes) -> list[int]:
+    def find_message_ends(self, data: bytes) -> list[int]:
         """Consume the payload of a DATA frame, and return the offsets in it at which messages end."""
         message_ends: list[int] = []
         position = 0
         while True:
-            if self._left < 0:
-                prefix_part = data[position : position + _PREFIX - len(self._head)]
-                self._head += prefix_part
+            if self._remaining < 0:
+                prefix_part = data[position : position + _MESSAGE_PREFIX_BYTES - len(self._prefix)]
+                self._prefix += prefix_part
                 position += len(prefix_part)
-                if len(self._head) < _PREFIX:
+                if len(self._prefix) < _MESSAGE_PREFIX_BYTES:
                     break
-                self._left = int.from_bytes(self._head[1:], "big")
-                self._head = b""
-            consumed = min(self._left, len(data) - position)
+                self._remaining = int.from_bytes(self._prefix[1:], "big")
+                self._prefix = b""
+            consumed = min(self._remaining, len(data) - position)
             position += consumed
-            self._left -= consumed
-            if self._left:
+            self._remaining -= consumed
+            if self._remaining:
                 break
-            self._left = -1
+            self._remaining = -1
             message_ends.append(position)
         self.count += len(message_ends)
         return message_ends
 
 
-class Touch:
+class StreamAction:
     """A toxic's instructions for one stream: reply to it, truncate it or delay it."""
 
-    __slots__ = ("after", "at_once", "delays", "directions", "name", "trailers")
+    __slots__ = ("delays", "directions", "fault_name_headers", "replies_locally", "trailers", "truncate_after")
 
     def __init__(self, directions: tuple[int, ...] = ()) -> None:
         self.directions = directions
         """The directions whose messages are counted or delayed."""
-        self.at_once = False
+        self.replies_locally = False
         """Whether the proxy responds with `trailers` itself, so that the server never sees the stream."""
-        self.after = 0
+        self.truncate_after = 0
         """The number of further messages after which the stream is ended, or 0 for no limit."""
         self.delays = False
         """Whether messages are delayed until their `due_time`."""
-        self.trailers: Fields | None = None
+        self.trailers: HeaderList | None = None
         """The trailers with which to end the stream, or None to reset it."""
-        self.name: Fields = []
+        self.fault_name_headers: HeaderList = []
         """The response header fields that identify the fault."""
 
     @property
-    def gone(self) -> bool:
+    def fault_ended(self) -> bool:
         """Whether the fault has been reverted."""
         return False
 
-    def due(self, direction: int, message_index: int, now: float) -> float:
+    def due_time(self, direction: int, message_index: int, now: float) -> float:
         """Return the time at which to forward data that has arrived now.
 
         Args:
@@ -96,68 +96,68 @@ class Touch:
         """
         return now
 
-    def done(self) -> None:
+    def on_terminated(self) -> None:
         """Record that the filter has replied to the stream or truncated it."""
 
 
-class Call:
+class Http2Stream:
     """A stream that the client has opened."""
 
     __slots__ = (
-        "asked",
-        "began",
+        "action",
+        "canceled_by_client",
         "closed",
-        "counters",
+        "delay_queues",
         "head",
-        "heads",
-        "left",
-        "lines",
+        "message_counters",
+        "messages_since_action",
         "number",
-        "passed",
-        "said",
+        "observer",
+        "offered_to_toxics",
+        "request_ended_at",
+        "response_header_blocks",
         "sampled",
+        "started_at",
         "status",
-        "stream",
-        "touch",
-        "watcher",
+        "stream_id",
     )
 
-    def __init__(self, stream_id: int, number: int, fields: Fields, now: float) -> None:
+    def __init__(self, stream_id: int, number: int, fields: HeaderList, now: float) -> None:
         first_values = dict(reversed(fields))
         headers = tuple((bytes(name), bytes(value)) for name, value in fields if not name.startswith(b":"))
         method = first_values.get(b":method", b"").decode("latin-1")
         target = bytes(first_values.get(b":path", b""))
-        self.stream = stream_id
+        self.stream_id = stream_id
         self.number = number
         """The position of the stream on its connection, starting at 0."""
         self.head = RequestHead(method, target, "2", headers, False, False, True, 0)
-        is_grpc = first_values.get(b"content-type", b"").startswith(_GRPC)
-        self.counters = (MessageCounter(), MessageCounter()) if is_grpc else None
+        is_grpc = first_values.get(b"content-type", b"").startswith(_GRPC_CONTENT_TYPE)
+        self.message_counters = (GrpcMessageCounter(), GrpcMessageCounter()) if is_grpc else None
         self.closed = [False, False]
         """For each direction, whether the sender has closed its side."""
-        self.began = now
-        self.said = NEVER
+        self.started_at = now
+        self.request_ended_at = NEVER
         """The time at which the client finished sending, or `NEVER`."""
         self.status = 0
         """The HTTP status or its equivalent for gRPC, or 0 while there is none."""
-        self.left = False
+        self.canceled_by_client = False
         """Whether the client reset the stream after the response began, which is a normal end of a streaming call."""
-        self.heads = 0
+        self.response_header_blocks = 0
         """The number of header blocks received from the server."""
-        self.asked = False
+        self.offered_to_toxics = False
         """Whether the toxics have had their chance to select the stream."""
         self.sampled: bool | None = None
         """Whether a fault's sample includes the stream, or None if no sampling fault saw it."""
-        self.touch: Touch | None = None
-        self.watcher: Watcher | None = None
-        self.passed = 0
+        self.action: StreamAction | None = None
+        self.observer: ExchangeObserver | None = None
+        self.messages_since_action = 0
         """The number of messages forwarded since the action was attached."""
-        self.lines: list[DelayLine | None] = [None, None]
+        self.delay_queues: list[DelayQueue | None] = [None, None]
         """For each direction, the frames that are being delayed."""
 
-    def answered(self, fields: Fields) -> None:
+    def on_response_headers(self, fields: HeaderList) -> None:
         """Update the status from the response's headers or trailers."""
-        status = status_of(fields)
+        status = grpc_to_http_status(fields)
         if status is not None:
             self.status = status
             return
@@ -166,23 +166,23 @@ class Call:
         if code.isdigit() and len(code) == 3 and not (self.is_grpc and code == b"200"):
             self.status = int(code)
 
-    def given_up(self, *, by_client: bool) -> None:
+    def on_reset(self, *, by_client: bool) -> None:
         """Handle an RST_STREAM frame. The stream has no status unless its response was already complete."""
         if not self.closed[DOWNSTREAM]:
             self.status = 0
-            self.left = by_client and self.heads > 0
+            self.canceled_by_client = by_client and self.response_header_blocks > 0
 
     @property
     def is_grpc(self) -> bool:
         """Whether the stream is a gRPC call, whose messages can be delimited."""
-        return self.counters is not None
+        return self.message_counters is not None
 
     @property
-    def apart(self) -> bool:
+    def excluded_from_stats(self) -> bool:
         """Whether the stream is left out of the proxy's traffic statistics."""
-        return self.watcher is not None and self.watcher.apart
+        return self.observer is not None and self.observer.excluded_from_stats
 
-    def waits(self, direction: int) -> bool:
+    def has_delayed_frames(self, direction: int) -> bool:
         """Return whether frames are delayed in this direction, so that later ones must queue behind them."""
-        queue = self.lines[direction]
+        queue = self.delay_queues[direction]
         return queue is not None and bool(queue.chunks)

@@ -17,66 +17,66 @@ def draw(seed: int, *position: int | str) -> float:
     return int.from_bytes(hashlib.blake2b(key, digest_size=7).digest(), "big") / (1 << 56)
 
 
-class Numbers:
+class RandomSequence:
     """A cheap sequence of uniform numbers in [0, 1) that depends only on the seed and the position."""
 
-    __slots__ = ("_key", "_left", "_rounds")
+    __slots__ = ("_batch_number", "_key", "_unused_words")
 
     def __init__(self, seed: int, *position: int | str) -> None:
         self._key = ":".join(map(str, (seed, *position))).encode()
-        self._rounds = 0
-        self._left: list[int] = []
+        self._batch_number = 0
+        self._unused_words: list[int] = []
 
     def next(self) -> float:
         """Return the next number of the sequence."""
-        if not self._left:
-            self._rounds += 1
-            digest = hashlib.shake_128(self._key + b"/%d" % self._rounds).digest(_BATCH.size)
-            self._left = list(_BATCH.unpack(digest))
-        return self._left.pop() / (1 << 32)
+        if not self._unused_words:
+            self._batch_number += 1
+            digest = hashlib.shake_128(self._key + b"/%d" % self._batch_number).digest(_BATCH.size)
+            self._unused_words = list(_BATCH.unpack(digest))
+        return self._unused_words.pop() / (1 << 32)
 
 
 _BATCH = struct.Struct("256I")
-_FAR = 1e18  # This distance is longer than any real stream.
+_MAX_GAP_BYTES = 1e18  # This distance is longer than any real stream.
 
 
-class Damage:
+class ByteCorruptor:
     """Corrupts each byte of a stream with the same probability, `rate`.
 
     Instead of deciding about every byte, it draws the gap to the next corrupted byte from the geometric distribution.
     The mode `bitFlips` flips one bit of that byte, and `randomBytes` replaces it with any other value.
     """
 
-    __slots__ = ("_flips", "_left", "_log", "_numbers")
+    __slots__ = ("_flips_bits", "_gap", "_log_intact_probability", "_numbers")
 
     def __init__(self, rate: float, mode: str, seed: int, *position: int | str) -> None:
-        self._flips = mode == "bitFlips"
-        self._log = math.log1p(-rate) if rate < 1 else -math.inf
-        self._numbers = Numbers(seed, *position)
-        self._left = self._distance()
+        self._flips_bits = mode == "bitFlips"
+        self._log_intact_probability = math.log1p(-rate) if rate < 1 else -math.inf
+        self._numbers = RandomSequence(seed, *position)
+        self._gap = self._draw_gap()
 
-    def _distance(self) -> float:
-        if self._log == 0:  # At a rate of 0, no byte is ever corrupted.
+    def _draw_gap(self) -> float:
+        if self._log_intact_probability == 0:  # At a rate of 0, no byte is ever corrupted.
             return math.inf
-        return math.floor(min(math.log1p(-self._numbers.next()) / self._log, _FAR))
+        return math.floor(min(math.log1p(-self._numbers.next()) / self._log_intact_probability, _MAX_GAP_BYTES))
 
-    def first(self) -> None:
+    def corrupt_next_byte(self) -> None:
         """Make sure that the next byte is corrupted."""
-        self._left = 0
+        self._gap = 0
 
     def apply(self, data: bytes) -> tuple[bytes, int]:
         """Corrupt the next part of the stream, and return it with the number of changed bytes."""
         size = len(data)
-        position = self._left
+        position = self._gap
         if position >= size:
-            self._left = position - size
+            self._gap = position - size
             return data, 0
         corrupted = bytearray(data)
         count = 0
         while position < size:
             uniform = self._numbers.next()
-            corrupted[int(position)] ^= 1 << int(uniform * 8) if self._flips else 1 + int(uniform * 255)
+            corrupted[int(position)] ^= 1 << int(uniform * 8) if self._flips_bits else 1 + int(uniform * 255)
             count += 1
-            position += 1 + self._distance()
-        self._left = position - size
+            position += 1 + self._draw_gap()
+        self._gap = position - size
         return bytes(corrupted), count

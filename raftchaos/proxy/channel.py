@@ -13,24 +13,24 @@ from typing import Any, TypeVar
 from msgspec import ValidationError, convert, to_builtins
 
 from raftchaos import limits
-from raftchaos.proxy.control import ANCILLARY, received_fds
-from raftchaos.records.wire import BadFrame, Frames, decode, encode
+from raftchaos.proxy.control import ANCILLARY_BUFFER_BYTES, received_fds
+from raftchaos.records.wire import FrameDecoder, FrameError, decode, encode
 
-_READ = 65536
+_READ_BYTES = 65536
 T = TypeVar("T")
 
 
-class Channel:
+class ControlChannel:
     """Sends and receives framed messages with file descriptors. It supports one sender and one receiver at a time."""
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setblocking(False)
         self._sock = sock
         self._loop = asyncio.get_running_loop()
-        self._frames = Frames()
+        self._frames = FrameDecoder()
         self._fds: list[int] = []
-        self._waiting: set[asyncio.Future[None]] = set()
-        self.closed = False
+        self._waiters: set[asyncio.Future[None]] = set()
+        self.is_closed = False
 
     async def send(self, message: Any, fds: Sequence[int] = (), *, timeout: float) -> None:
         """Send one message within `timeout` seconds. Raises OSError, TimeoutError, or BadFrame if it is too large."""
@@ -41,7 +41,7 @@ class Channel:
                 try:
                     bytes_sent = self._sock.sendmsg([data], ancillary)
                 except BlockingIOError:
-                    await self._until(self._loop.add_writer, self._loop.remove_writer)
+                    await self._wait_until_ready(self._loop.add_writer, self._loop.remove_writer)
                     continue
                 data = data[bytes_sent:]
                 ancillary = []
@@ -54,26 +54,26 @@ class Channel:
         """
         if not self._frames:
             async with asyncio.timeout(timeout):
-                if not await self._fill():
+                if not await self._read_more():
                     return None
-        async with asyncio.timeout(limits.CONTROL_CALL):
-            while (body := self._frames.take()) is None:
-                if not await self._fill():
-                    raise BadFrame("the connection ended within a frame")
+        async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+            while (body := self._frames.next_frame()) is None:
+                if not await self._read_more():
+                    raise FrameError("the connection ended within a frame")
         try:
             message = convert(decode(body), message_type)
         except ValidationError as error:
-            raise BadFrame(f"no message: {error}") from None
+            raise FrameError(f"no message: {error}") from None
         fds = self._fds
         self._fds = []
         return message, fds
 
     def close(self) -> None:
         """Close the connection and any unclaimed file descriptors. Pending calls raise OSError. Idempotent."""
-        if self.closed:
+        if self.is_closed:
             return
-        self.closed = True
-        for waiter in self._waiting:
+        self.is_closed = True
+        for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_exception(ConnectionError("the connection was closed here"))
         self._loop.remove_reader(self._sock)
@@ -82,30 +82,30 @@ class Channel:
         self._fds = []
         self._sock.close()
 
-    async def _fill(self) -> bool:
+    async def _read_more(self) -> bool:
         """Read more data into the frame buffer. Return False at the end of the stream."""
         while True:
             try:
-                data, ancillary, _, _ = self._sock.recvmsg(_READ, ANCILLARY, socket.MSG_CMSG_CLOEXEC)
+                data, ancillary, _, _ = self._sock.recvmsg(_READ_BYTES, ANCILLARY_BUFFER_BYTES, socket.MSG_CMSG_CLOEXEC)
             except BlockingIOError:
-                await self._until(self._loop.add_reader, self._loop.remove_reader)
+                await self._wait_until_ready(self._loop.add_reader, self._loop.remove_reader)
                 continue
             self._fds += received_fds(ancillary)
-            if len(self._fds) > limits.CONTROL_FDS:
-                raise BadFrame("too many file descriptors")
+            if len(self._fds) > limits.MAX_CONTROL_FDS:
+                raise FrameError("too many file descriptors")
             self._frames.feed(data)
             return bool(data)
 
-    async def _until(self, register: Callable[..., Any], unregister: Callable[[Any], Any]) -> None:
+    async def _wait_until_ready(self, register: Callable[..., Any], unregister: Callable[[Any], Any]) -> None:
         """Wait until the socket is readable or writable, depending on the event loop methods that are passed."""
         waiter: asyncio.Future[None] = self._loop.create_future()
-        self._waiting.add(waiter)
+        self._waiters.add(waiter)
         register(self._sock, lambda: None if waiter.done() else waiter.set_result(None))
         try:
             await waiter
         finally:
-            self._waiting.discard(waiter)
-            if not self.closed:
+            self._waiters.discard(waiter)
+            if not self.is_closed:
                 unregister(self._sock)
 
 

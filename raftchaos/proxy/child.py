@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.subprocesses import starting
 
 
-class Child:
+class ProxyProcessHandle:
     """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
 
     def __init__(self, pid: int, popen: starting.Process | None) -> None:
@@ -24,7 +24,7 @@ class Child:
         self._pidfd = os.pidfd_open(pid)
         self._exited = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(self._pidfd, self._gone)
+        self._loop.add_reader(self._pidfd, self._on_exit)
 
     @classmethod
     def start(cls, socket_path: Path, log_path: Path | None, arguments: Sequence[str] = ()) -> Self:
@@ -35,35 +35,35 @@ class Child:
         Raises:
             HostEnvironmentError: The process cannot be started.
         """
-        command = starting.python("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
+        command = starting.python_command("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
         try:
             with open(log_path or os.devnull, "ab") as log_file:
                 popen = starting.start(
-                    command, starting.inherited(), stdout=log_file, stderr=log_file, start_new_session=True
+                    command, starting.inherited_environment(), stdout=log_file, stderr=log_file, start_new_session=True
                 )
         except OSError as error:
-            raise MachineUnusable(f"the proxy process cannot be started: {error}") from None
+            raise HostEnvironmentError(f"the proxy process cannot be started: {error}") from None
         return cls(popen.pid, popen)
 
     @property
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         """Whether the process has not exited yet."""
         return not self._exited.is_set()
 
-    def used(self) -> int:
+    def cpu_ticks(self) -> int:
         """Return the CPU time that the process has used, in clock ticks."""
-        return self._stat()[1]
+        return self._read_stat()[1]
 
-    def hangs(self, previous_ticks: int) -> bool:
+    def is_hung(self, previous_ticks: int) -> bool:
         """Return whether the process is making no progress.
 
         That is the case if it is stopped or dead, or if it has used no CPU time beyond `previous_ticks` and is waiting
         for neither a CPU nor a disk.
         """
-        state, ticks = self._stat()
+        state, ticks = self._read_stat()
         return state in "TtZX" or (ticks <= previous_ticks and state not in "RD")
 
-    def _stat(self) -> tuple[str, int]:
+    def _read_stat(self) -> tuple[str, int]:
         """Return the state letter of the process and its CPU time in clock ticks, as proc_pid_stat(5) defines them."""
         try:
             text = Path(f"/proc/{self.pid}/stat").read_text(errors="replace")
@@ -74,24 +74,24 @@ class Child:
         system_ticks = int(fields[12])
         return fields[0], user_ticks + system_ticks
 
-    async def ended(self) -> None:
+    async def wait(self) -> None:
         """Wait until the process has exited."""
         await self._exited.wait()
 
     def kill(self) -> None:
         """Send SIGKILL if the process is still running."""
-        if self.alive:
+        if self.is_alive:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
-    async def end(self, timeout: float) -> None:
+    async def wait_or_kill(self, timeout: float) -> None:
         """Wait for the process to exit, and release the handle. Kill it after `timeout` seconds or on cancellation."""
         try:
             async with asyncio.timeout(timeout):
-                await self.ended()
+                await self.wait()
         except TimeoutError:
             self.kill()
-            await self.ended()
+            await self.wait()
         finally:
             self.kill()
             self.release()
@@ -103,7 +103,7 @@ class Child:
             os.close(self._pidfd)
             self._pidfd = -1
 
-    def _gone(self) -> None:
+    def _on_exit(self) -> None:
         self._loop.remove_reader(self._pidfd)
         if self._popen is not None:
             self._popen.wait()  # The process has exited, so this does not block.

@@ -14,15 +14,22 @@ from typing import Any, Self, TypeVar
 from raftchaos import limits
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Deal, Seen
+from raftchaos.core.tickets import Assignment, TrialReport
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
-from raftchaos.files import socket_name
+from raftchaos.files import short_socket_path
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.proxy.channel import Channel, close_all
-from raftchaos.proxy.control_messages import Answer, Dealt, Greeting, Lease, News, Request
+from raftchaos.proxy.channel import ControlChannel, close_all
+from raftchaos.proxy.control_messages import (
+    ControlRequest,
+    ControlResponse,
+    LeaseExtension,
+    ProcessInfo,
+    Telemetry,
+    TrialExchange,
+)
 from raftchaos.proxy.effects import Effects
 from raftchaos.records.record import from_plain
-from raftchaos.records.wire import BadFrame
+from raftchaos.records.wire import FrameError
 
 T = TypeVar("T")
 
@@ -35,25 +42,25 @@ class ProxyClient:
     earlier calls does not count toward its timeout.
     """
 
-    def __init__(self, channel: Channel, path: Path) -> None:
+    def __init__(self, channel: ControlChannel, path: Path) -> None:
         self._channel = channel
         self._path = path
         self._lock = asyncio.Lock()
-        self._number = 0
+        self._last_request_id = 0
         self._role = ""
-        self._cut = False  # This is set when a call was canceled midway.
+        self._needs_reconnect = False  # This is set when a call was canceled midway.
 
     @classmethod
-    async def connect(cls, path: Path, *, timeout: float = limits.CONTROL_CALL) -> Self:
+    async def connect(cls, path: Path, *, timeout: float = limits.CONTROL_CALL_TIMEOUT) -> Self:
         """Connect to the process that listens at `path`. Raises ProxyUnavailable."""
-        return cls(await cls._opened(path, timeout), path)
+        return cls(await cls._open_channel(path, timeout), path)
 
     @staticmethod
-    async def _opened(path: Path, timeout: float) -> Channel:
+    async def _open_channel(path: Path, timeout: float) -> ControlChannel:
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         sock.setblocking(False)
         try:
-            with socket_name(path) as name:
+            with short_socket_path(path) as name:
                 async with asyncio.timeout(timeout):
                     await asyncio.get_running_loop().sock_connect(sock, name)
         except (OSError, TimeoutError) as error:
@@ -62,16 +69,16 @@ class ProxyClient:
         except asyncio.CancelledError:
             sock.close()
             raise
-        return Channel(sock)
+        return ControlChannel(sock)
 
     @property
     def is_closed(self) -> bool:
         """Whether the connection is unusable."""
-        return self._channel.closed and not self._cut
+        return self._channel.is_closed and not self._needs_reconnect
 
     def close(self) -> None:
         """Close the connection, leaving the process running. Idempotent."""
-        self._cut = False
+        self._needs_reconnect = False
         self._channel.close()
 
     async def call(
@@ -80,7 +87,7 @@ class ProxyClient:
         argument: Any = None,
         result_type: type[T] = Any,  # type: ignore[assignment]
         *,
-        timeout: float = limits.CONTROL_CALL,
+        timeout: float = limits.CONTROL_CALL_TIMEOUT,
     ) -> T:
         """Send one request, and return its result as `result_type`."""
         result, fds = await self.call_with_fds(operation, argument, result_type, timeout=timeout)
@@ -94,12 +101,12 @@ class ProxyClient:
         result_type: type[T],
         fds: Sequence[int] = (),
         *,
-        timeout: float = limits.CONTROL_CALL,
+        timeout: float = limits.CONTROL_CALL_TIMEOUT,
     ) -> tuple[T, list[int]]:
         """Send a request with file descriptors. Return the result and the received ones, for the caller to close."""
         try:
             async with self._lock, asyncio.timeout(timeout):
-                response, received_fds = await self._exchange(operation, argument, fds, timeout)
+                response, received_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
             if response.error is None:
                 return from_plain(response.answer, result_type), received_fds
         except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
@@ -111,44 +118,46 @@ class ProxyClient:
         error_class = FaultRefused if operation in ("inject", "set_faults") else Refused
         raise error_class(response.error)
 
-    async def _exchange(
+    async def _reconnect_and_send(
         self, operation: str, argument: Any, fds: Sequence[int], timeout: float
-    ) -> tuple[Answer, list[int]]:
-        if self._cut:
-            self._channel = await self._opened(self._path, timeout)
-            self._cut = False
+    ) -> tuple[ControlResponse, list[int]]:
+        if self._needs_reconnect:
+            self._channel = await self._open_channel(self._path, timeout)
+            self._needs_reconnect = False
             if self._role:
-                await self._ask("hello", self._role, (), timeout)
-        return await self._ask(operation, argument, fds, timeout)
+                await self._round_trip("hello", self._role, (), timeout)
+        return await self._round_trip(operation, argument, fds, timeout)
 
-    async def _ask(self, operation: str, argument: Any, fds: Sequence[int], timeout: float) -> tuple[Answer, list[int]]:
-        if self._channel.closed:
+    async def _round_trip(
+        self, operation: str, argument: Any, fds: Sequence[int], timeout: float
+    ) -> tuple[ControlResponse, list[int]]:
+        if self._channel.is_closed:
             raise ConnectionError("the connection is closed")
-        self._number += 1
+        self._last_request_id += 1
         try:
-            await self._channel.send(Request(self._number, operation, argument), fds, timeout=timeout)
-            received = await self._channel.receive(Answer, timeout=timeout)
+            await self._channel.send(ControlRequest(self._last_request_id, operation, argument), fds, timeout=timeout)
+            received = await self._channel.receive(ControlResponse, timeout=timeout)
         except asyncio.CancelledError:
-            self._cut = not self._channel.closed
+            self._needs_reconnect = not self._channel.is_closed
             self._channel.close()  # A late response would be mistaken for that of the next request.
             raise
         if received is None:
             raise ConnectionError("the connection was closed")
         response, response_fds = received
-        if response.id != self._number:
+        if response.id != self._last_request_id:
             close_all(response_fds)
-            raise BadFrame("the response belongs to another request")
+            raise FrameError("the response belongs to another request")
         return received
 
-    async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL) -> Greeting:
+    async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL_TIMEOUT) -> ProcessInfo:
         """Return the identity and state of the process. A connection with the role "main" keeps the process alive."""
-        process_info = await self.call("hello", role, Greeting, timeout=timeout)
+        process_info = await self.call("hello", role, ProcessInfo, timeout=timeout)
         self._role = role
         return process_info
 
     async def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
         """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), if that is later."""
-        await self.call("lease", Lease(end, lease))
+        await self.call("lease", LeaseExtension(end, lease))
 
     async def add_proxy(self, spec: ProxySpec, listener: HasFileno) -> str:
         """Start a proxy on a copy of the listening socket, and return the address at which it listens."""
@@ -193,13 +202,13 @@ class ProxyClient:
         """Discard the effect of an ended fault."""
         await self.call("forget", key)
 
-    async def exchange(self, key_prefix: str, assignment: Deal | None, sent_at: float) -> Seen:
+    async def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
         """Send an assignment to the `explore` faults of a run, and return their trial report since the last call."""
-        return await self.call("exchange", Dealt(key_prefix, assignment, sent_at), Seen)
+        return await self.call("exchange", TrialExchange(key_prefix, assignment, sent_at), TrialReport)
 
-    async def cells(self) -> News:
+    async def telemetry(self) -> Telemetry:
         """Return the traffic buckets and log lines since the last call, and the traffic totals since the start."""
-        return await self.call("cells", None, News)
+        return await self.call("cells", None, Telemetry)
 
     async def stats(self) -> dict[str, ProxyStatistics]:
         """Return the counters of each proxy, by name."""

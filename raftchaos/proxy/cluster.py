@@ -22,77 +22,79 @@ from raftchaos.address import (
     is_loopback,
     is_wildcard,
     parse_address,
-    parse_ports,
+    parse_port_range,
 )
-from raftchaos.core.proxied import Announced, ClusterSpec
+from raftchaos.core.proxied import AnnouncedServers, ClusterSpec
 from raftchaos.errors import RaftchaosError, UnsupportedFormat
-from raftchaos.proxy.rewriter import Place
+from raftchaos.proxy.rewriter import HostPort
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
-_PROBLEMS: Final = 16  # A server may keep announcing new addresses forever.
-_HERE: Final = {"localhost": "127.0.0.1"}
+_MAX_REPORTED_PROBLEMS: Final = 16  # A server may keep announcing new addresses forever.
+_HOST_ALIASES: Final = {"localhost": "127.0.0.1"}
 
 log = logging.getLogger("raftchaos.proxy")
 
 
-class Cluster:
+class ClusterPortMap:
     """The assignment of one cluster's servers to spare ports. It is permanent, because clients cache addresses."""
 
     def __init__(self, spec: ClusterSpec, servers: Iterable[str] = ()) -> None:
         self.spec = spec
-        self._host, self._ports = parse_ports(spec.ports)
+        self._host, self._ports = parse_port_range(spec.ports)
         self._first_host, self._first_port = parse_address(spec.listen)
-        self._given = {parse_address(server): port for server, port in zip(servers, self._ports, strict=False)}
+        self._port_by_server = {parse_address(server): port for server, port in zip(servers, self._ports, strict=False)}
         self._problems: list[str] = []
-        self._changed = False
-        self._writing: asyncio.Task[None] | None = None
+        self._is_dirty = False
+        self._write_task: asyncio.Task[None] | None = None
 
     @classmethod
-    async def read(cls, spec: ClusterSpec) -> Cluster:
+    async def load(cls, spec: ClusterSpec) -> ClusterPortMap:
         """Create the map with the servers that an earlier proxy process has stored.
 
         Raises:
             UnsupportedFormat: The file has another format version.
         """
         try:
-            stored = await asyncio.to_thread(read_record, Path(spec.file), formats.CLUSTER_SERVERS, Announced)
-            announced = stored or Announced()
+            stored = await asyncio.to_thread(read_record, Path(spec.file), formats.CLUSTER_SERVERS, AnnouncedServers)
+            announced = stored or AnnouncedServers()
         except UnsupportedFormat:
             raise  # Starting anew would overwrite the file.
         except RaftchaosError as error:
             log.error("the servers of the cluster %s get new ports: %s", spec.name, error)
-            announced = Announced()
+            announced = AnnouncedServers()
         cluster = cls(spec, announced.servers)
         if announced.problems:  # Clear the stored problems, which may have been fixed since.
-            cluster._keep()
+            cluster._schedule_save()
         return cluster
 
-    def server(self, number: int) -> Place | None:
+    def server_at(self, number: int) -> HostPort | None:
         """Return the server behind a spare port, numbered from 1, or None if the port is still unassigned."""
-        return list(self._given)[number - 1] if number <= len(self._given) else None
+        return list(self._port_by_server)[number - 1] if number <= len(self._port_by_server) else None
 
-    def address(self, server: Place, local_ip: str) -> Place:
+    def proxy_address(self, server: HostPort, local_ip: str) -> HostPort:
         """Return the address to announce to a client in place of `server`, assigning a port if necessary.
 
         If the server gets no proxy, its own address is returned. `local_ip` is the address at which the client has
         reached this machine.
         """
         proxy_host = local_ip if is_wildcard(self._host) else self._host
-        if server not in self._given:
+        if server not in self._port_by_server:
             host, port = server
             if not (is_host(host) and 0 < port < 65_536) or self._is_proxy(host, port, local_ip):
                 return server
-            if len(self._given) == len(self._ports):
-                self.complain(
+            if len(self._port_by_server) == len(self._ports):
+                self.report_problem(
                     f"the server {format_address(host, port)} got no proxy, so its clients bypass raftchaos: the ports "
                     f"{self.spec.ports} are used up; add the proxy again with more of them"
                 )
                 return server
-            self._given[server] = self._ports[len(self._given)]
-            log.info("the proxy %s-%d relays to %s", self.spec.name, len(self._given), format_address(host, port))
-            self._keep()
-        return proxy_host, self._given[server]
+            self._port_by_server[server] = self._ports[len(self._port_by_server)]
+            log.info(
+                "the proxy %s-%d relays to %s", self.spec.name, len(self._port_by_server), format_address(host, port)
+            )
+            self._schedule_save()
+        return proxy_host, self._port_by_server[server]
 
     def _is_proxy(self, host: str, port: int, local_ip: str) -> bool:
         """Return whether a server already announces one of these proxies. Relaying to it would create a loop."""
@@ -102,12 +104,12 @@ class Cluster:
             proxy_host = self._host
         else:
             return False
-        announced_host = _HERE.get(host, host)
+        announced_host = _HOST_ALIASES.get(host, host)
         if is_wildcard(proxy_host):
             return announced_host in (local_ip, "127.0.0.1")
-        return announced_host == _HERE.get(proxy_host, proxy_host)
+        return announced_host == _HOST_ALIASES.get(proxy_host, proxy_host)
 
-    async def check(self, upstream_host: str, addresses: Sequence[AddrInfoType]) -> None:
+    async def check_addresses(self, upstream_host: str, addresses: Sequence[AddrInfoType]) -> None:
         """Check that a spare port may relay to the resolved addresses of an announced server.
 
         Clients can make a server announce any address, which would let them reach services that are private to this
@@ -118,10 +120,10 @@ class Cluster:
             PermissionError: An address is not allowed.
         """
         for *_, (host, port, *_) in addresses:
-            if not (scope := _scope(str(host))):
+            if not (scope := _local_scope(str(host))):
                 continue
             upstream_addresses = await asyncio.get_running_loop().getaddrinfo(upstream_host, None)
-            if scope not in {_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
+            if scope not in {_local_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
                 reason = (
                     f"a {scope} address, but {upstream_host} does not; if that is intended, give the upstream such an "
                     "address"
@@ -130,38 +132,40 @@ class Cluster:
                 reason = "a port of this peer itself"
             else:
                 continue
-            self.complain(f"the server {format_address(str(host), int(port))} is not relayed to: it has {reason}")
+            self.report_problem(f"the server {format_address(str(host), int(port))} is not relayed to: it has {reason}")
             raise PermissionError(reason)
 
-    def complain(self, problem: str) -> None:
+    def report_problem(self, problem: str) -> None:
         """Log and store a reason why clients may bypass the proxies. Each problem is reported once."""
-        if problem not in self._problems and len(self._problems) < _PROBLEMS:
+        if problem not in self._problems and len(self._problems) < _MAX_REPORTED_PROBLEMS:
             self._problems.append(problem)
             log.error("the proxy %s: %s", self.spec.name, problem)
-            self._keep()
+            self._schedule_save()
 
-    async def written(self) -> None:
+    async def wait_until_saved(self) -> None:
         """Wait until the file is up to date."""
-        if self._writing is not None:
-            await self._writing
+        if self._write_task is not None:
+            await self._write_task
 
-    def _keep(self) -> None:
-        self._changed = True
-        if self._writing is None or self._writing.done():
-            self._writing = asyncio.get_running_loop().create_task(self._write())
+    def _schedule_save(self) -> None:
+        self._is_dirty = True
+        if self._write_task is None or self._write_task.done():
+            self._write_task = asyncio.get_running_loop().create_task(self._write())
 
     async def _write(self) -> None:
         """Write the file in a thread, because a hanging disk must not keep the process from reverting its faults."""
-        while self._changed:
-            self._changed = False
-            announced = Announced(tuple(format_address(*server) for server in self._given), tuple(self._problems))
+        while self._is_dirty:
+            self._is_dirty = False
+            announced = AnnouncedServers(
+                tuple(format_address(*server) for server in self._port_by_server), tuple(self._problems)
+            )
             try:
                 await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, announced)
             except RaftchaosError as error:
                 log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
 
 
-def _scope(host: str) -> str | None:
+def _local_scope(host: str) -> str | None:
     """Return "loopback" or "link-local" for an IP address of that kind, and None for any other."""
     if is_loopback(host) or is_wildcard(host):
         return "loopback"

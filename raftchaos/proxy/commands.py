@@ -59,7 +59,7 @@ class Reset(NamedTuple):
 Command = Connect | Send | Shutdown | Pause | Resume | Wake | Close | Reset
 
 
-class Ending(Enum):
+class CloseMode(Enum):
     """The way in which a fault ends a connection."""
 
     CLOSE = "after what waits, it is closed"

@@ -12,29 +12,29 @@ from __future__ import annotations
 from abc import abstractmethod
 from typing import Any, Generic, TypeVar
 
-from raftchaos.proxy.toxic import Client, Fault, Toxic
+from raftchaos.proxy.toxic import ClientInfo, Toxic, TrafficFault
 
-F = TypeVar("F", bound=Fault)
+ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
 
 
-class ConnectionToxic(Toxic, Generic[F]):
+class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
     """The state of a `ConnectionFault` on one connection."""
 
     __slots__ = ("fault", "position")
 
-    def __init__(self, fault: F, position: int) -> None:
+    def __init__(self, fault: ConnectionFaultT, position: int) -> None:
         super().__init__()
         self.fault = fault
         self.position = position
         """The number of the connection since the fault was injected."""
 
 
-class ConnectionFault(Fault):
+class ConnectionFault(TrafficFault):
     """A fault that decides once for each connection. `probability` is the share of connections that it affects."""
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
-        return self.touch(position, client, now) if self.picks_connection(position, client) else None
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        return self.affect_connection(position, client, now) if self.selects_connection(position, client) else None
 
     @abstractmethod
-    def touch(self, position: int, client: Client, now: float) -> ConnectionToxic[Any] | None:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
         """Return the toxic for a selected connection, or None if the connection needs none."""

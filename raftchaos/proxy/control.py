@@ -15,10 +15,10 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.errors import ProxyUnavailable, Refused
-from raftchaos.files import socket_name
-from raftchaos.records.wire import BadFrame, ask
+from raftchaos.files import short_socket_path
+from raftchaos.records.wire import FrameError, send_request
 
-ANCILLARY = socket.CMSG_SPACE(limits.CONTROL_FDS * array.array("i").itemsize)
+ANCILLARY_BUFFER_BYTES = socket.CMSG_SPACE(limits.MAX_CONTROL_FDS * array.array("i").itemsize)
 
 
 def received_fds(ancillary: Iterable[tuple[int, int, bytes]]) -> list[int]:
@@ -30,7 +30,9 @@ def received_fds(ancillary: Iterable[tuple[int, int, bytes]]) -> list[int]:
     return list(fds)
 
 
-def call_all(path: Path, requests: Sequence[Mapping[str, Any]], *, timeout: float = limits.CONTROL_CALL) -> list[Any]:
+def call_all(
+    path: Path, requests: Sequence[Mapping[str, Any]], *, timeout: float = limits.CONTROL_CALL_TIMEOUT
+) -> list[Any]:
     """Send requests over one connection, and return their results in order. Blocks for at most `timeout` seconds.
 
     Raises:
@@ -42,14 +44,14 @@ def call_all(path: Path, requests: Sequence[Mapping[str, Any]], *, timeout: floa
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
             sock.settimeout(timeout)
-            with socket_name(path) as name:
+            with short_socket_path(path) as name:
                 sock.connect(name)
             for request_id, request in enumerate(requests):
-                response = ask(sock, {**request, "id": request_id}, deadline)
+                response = send_request(sock, {**request, "id": request_id}, deadline)
                 if response.get("error") is not None:
                     raise Refused(str(response["error"]))
                 results.append(response["answer"])
-    except (OSError, BadFrame) as error:
+    except (OSError, FrameError) as error:
         is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
         message = f"the proxy process at {path} cannot be queried: {error}"
         raise ProxyUnavailable(message, details={"gone": is_gone}) from None

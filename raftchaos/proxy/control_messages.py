@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.proxied import NODE_LEASE, Instant, LeaseName, ProxySpec
-from raftchaos.core.tickets import Deal
+from raftchaos.core.proxied import NODE_LEASE, BootTime, LeaseName, ProxySpec
+from raftchaos.core.tickets import Assignment
 from raftchaos.records.record import Record
 
 
-class Message(Record, frozen=True, forbid_unknown_fields=False):
+class ControlMessage(Record, frozen=True, forbid_unknown_fields=False):
     """The base class of all messages.
 
     Unknown fields are ignored, because a process of another release must be understood until it is replaced.
     """
 
 
-class Request(Message, frozen=True):
+class ControlRequest(ControlMessage, frozen=True):
     """A request to the proxy process."""
 
     id: int
@@ -27,7 +27,7 @@ class Request(Message, frozen=True):
     """The argument of the operation."""
 
 
-class Answer(Message, frozen=True):
+class ControlResponse(ControlMessage, frozen=True):
     """The response to a request."""
 
     id: int
@@ -36,23 +36,23 @@ class Answer(Message, frozen=True):
     answer: Any = None
 
 
-class Lease(Message, frozen=True):
+class LeaseExtension(ControlMessage, frozen=True):
     """The argument of `lease`: the new end of a lease."""
 
-    end: Instant
+    end: BootTime
     lease: LeaseName = NODE_LEASE
 
 
-class Dealt(Message, frozen=True):
+class TrialExchange(ControlMessage, frozen=True):
     """The argument of `exchange`: an assignment of trials for the `explore` faults whose keys have this prefix."""
 
     key_prefix: str
-    deal: Deal | None
-    at: Instant
+    deal: Assignment | None
+    at: BootTime
     """The time at which the main process sent it. The assignment expires relative to this, however late it is read."""
 
 
-class Greeting(Message, frozen=True):
+class ProcessInfo(ControlMessage, frozen=True):
     """The result of `hello`: the identity and the state of the proxy process."""
 
     pid: int
@@ -64,7 +64,7 @@ class Greeting(Message, frozen=True):
     """The keys of the active faults."""
 
 
-class News(Message, frozen=True):
+class Telemetry(ControlMessage, frozen=True):
     """The result of `cells`: traffic statistics and log lines. Each bucket and each line is sent only once."""
 
     cells: list[bytes]

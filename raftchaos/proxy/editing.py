@@ -8,21 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.http1 import Body, ChunkedBody
 
-NAME_HEADER = b"Raftchaos-Fault"
+FAULT_NAME_HEADER = b"Raftchaos-Fault"
 """The header field that names the injected fault, if the experiment asks for it."""
 _LAST_CHUNK = b"0\r\n\r\n"
 
 
-class Head:
+class MutableHead:
     """The start line and header fields of a message, in editable form. Field names are case-insensitive."""
 
-    __slots__ = ("_lines", "start")
+    __slots__ = ("_lines", "start_line")
 
     def __init__(self, raw: bytes) -> None:
-        self.start, *lines = raw[:-4].split(b"\r\n")
+        self.start_line, *lines = raw[:-4].split(b"\r\n")
         self._lines: list[tuple[bytes, bytes]] = []  # Pairs of lowercase name and complete line.
         for line in lines:
             if line[:1] in b" \t" and self._lines:  # Line folding is obsolete, but still occurs.
@@ -76,7 +76,7 @@ class Head:
 
     def encode(self) -> bytes:
         """Serialize the head, including its final empty line."""
-        return b"\r\n".join([self.start, *(line for _, line in self._lines), b"", b""])
+        return b"\r\n".join([self.start_line, *(line for _, line in self._lines), b"", b""])
 
 
 class Edit:
@@ -86,83 +86,83 @@ class Edit:
     """Whether the body hooks are needed. If no edit needs them, the body and its framing pass unchanged."""
 
     def __init__(self) -> None:
-        self.ending: Ending | None = None
+        self.close_mode: CloseMode | None = None
         """Set by `body_prefix` or `edit_body` to truncate the message and close the connection in this way."""
 
-    def head(self, head: Head) -> None:
+    def edit_head(self, head: MutableHead) -> None:
         """Change the head in place."""
 
-    def begin(self) -> bytes:
+    def body_prefix(self) -> bytes:
         """Return content to send before the received body."""
         return b""
 
-    def body(self, data: bytes) -> bytes:
+    def edit_body(self, data: bytes) -> bytes:
         """Return the content to send in place of this part of the body."""
         return data
 
-    def end(self) -> None:
+    def on_body_end(self) -> None:
         """Handle the end of the received body."""
 
 
-class EditedMessage:
+class MessageEditor:
     """Applies the edits of several faults to one message, and frames the result as the edited head specifies."""
 
-    __slots__ = ("_edits", "_head", "_in", "_over", "_spans", "ending")
+    __slots__ = ("_data_spans", "_edits", "_head", "_input_body", "_truncated", "close_mode")
 
     def __init__(self, edits: Sequence[Edit], body: Body | None) -> None:
         """Create an editor that takes ownership of `body`, the parser for the received body if there is one."""
         self._edits = edits
-        self._in = body if any(edit.reads_body for edit in self._edits) else None
-        self._spans: list[tuple[int, int]] = []
-        if isinstance(self._in, ChunkedBody):
-            self._in.spans = self._spans
-        self._head = Head(b"\r\n\r\n")
-        self._over = False
-        self.ending: Ending | None = None
+        self._input_body = body if any(edit.reads_body for edit in self._edits) else None
+        self._data_spans: list[tuple[int, int]] = []
+        if isinstance(self._input_body, ChunkedBody):
+            self._input_body.data_spans = self._data_spans
+        self._head = MutableHead(b"\r\n\r\n")
+        self._truncated = False
+        self.close_mode: CloseMode | None = None
         """If set, the connection must be closed in this way after the output so far."""
 
     @property
-    def midway(self) -> bool:
+    def is_mid_body(self) -> bool:
         """Whether the body is being reframed and has not ended yet."""
-        return self._in is not None and not self._in.done
+        return self._input_body is not None and not self._input_body.done
 
     def start(self, raw_head: bytes) -> bytes:
         """Return the edited head, followed by any part of the body that can be sent immediately."""
-        self._head = Head(raw_head)
+        self._head = MutableHead(raw_head)
         for edit in self._edits:
-            edit.head(self._head)
-        if self._in is None:
+            edit.edit_head(self._head)
+        if self._input_body is None:
             return self._head.encode()
         data = b""
         for edit in self._edits:
-            data = edit.begin() + (edit.body(data) if data else b"")
-        return self._head.encode() + self._framed(data)
+            data = edit.body_prefix() + (edit.edit_body(data) if data else b"")
+        return self._head.encode() + self._encode_content(data)
 
     def feed(self, data: bytes, is_last: bool) -> bytes:
         """Consume raw bytes of the body, and return the bytes to send. `is_last` marks the end of the body."""
-        if self._in is None or self._in.done:  # Empty lines may follow a request.
+        if self._input_body is None or self._input_body.done:  # Empty lines may follow a request.
             return data
-        if self._over:
+        if self._truncated:
             return b""
-        self._in.take(data, 0)
-        if isinstance(self._in, ChunkedBody):
-            data = b"".join(data[start:stop] for start, stop in self._spans)
-            self._spans.clear()
+        self._input_body.consume(data, 0)
+        if isinstance(self._input_body, ChunkedBody):
+            data = b"".join(data[start:stop] for start, stop in self._data_spans)
+            self._data_spans.clear()
         for edit in self._edits:
-            data = edit.body(data) if data else b""
+            data = edit.edit_body(data) if data else b""
             if is_last:
-                edit.end()
-        output = self._framed(data)
-        if is_last and self._head.chunked and self.ending is None:
+                edit.on_body_end()
+        output = self._encode_content(data)
+        if is_last and self._head.chunked and self.close_mode is None:
             output += _LAST_CHUNK
         return output
 
-    def _framed(self, data: bytes) -> bytes:
+    def _encode_content(self, data: bytes) -> bytes:
         """Adopt any close that an edit has requested, and wrap the content in a chunk if the head calls for it."""
         for edit in self._edits:
-            if edit.ending is not None:
-                self.ending = edit.ending
-                self._over = True
+            if edit.close_mode is not None:
+                self.close_mode = edit.close_mode
+                self._truncated = True
         if self._head.chunked and data:
             return b"%x\r\n%s\r\n" % (len(data), data)
         return data

@@ -11,7 +11,7 @@ Effects = dict[str, int]
 """The counters of one fault by name, such as `touched` or `delayedMs`."""
 
 
-def merged(effects: Iterable[Mapping[str, int]]) -> Effects:
+def merge_effects(effects: Iterable[Mapping[str, int]]) -> Effects:
     """Return the sum of several effects, counter by counter."""
     total: Effects = {}
     for effect in effects:

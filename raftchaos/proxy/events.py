@@ -5,35 +5,35 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_EMPTY_LINE: Final = re.compile(rb"\r\n\r\n|\n\n|\r\r")
-_LONGEST: Final = 4
+_EVENT_SEPARATOR: Final = re.compile(rb"\r\n\r\n|\n\n|\r\r")
+_MAX_SEPARATOR_BYTES: Final = 4
 
 
-class Events:
+class EventCountdown:
     """Finds the end of the first `count` events in a stream that arrives incrementally."""
 
-    __slots__ = ("_before", "_left")
+    __slots__ = ("_remaining", "_tail")
 
     def __init__(self, count: int) -> None:
-        self._left = count
-        self._before = b""  # The end of the previous data, where a separator may have begun.
+        self._remaining = count
+        self._tail = b""  # The end of the previous data, where a separator may have begun.
 
     @property
-    def over(self) -> bool:
+    def done(self) -> bool:
         """Whether all `count` events have ended."""
-        return not self._left
+        return not self._remaining
 
-    def take(self, data: bytes) -> int:
+    def consume(self, data: bytes) -> int:
         """Return how many leading bytes of `data` belong to the first `count` events."""
-        text = self._before + data
+        text = self._tail + data
         position = 0
-        while self._left:
-            separator = _EMPTY_LINE.search(text, position)
+        while self._remaining:
+            separator = _EVENT_SEPARATOR.search(text, position)
             if separator is None:
-                self._before = text[position:][1 - _LONGEST :]
+                self._tail = text[position:][1 - _MAX_SEPARATOR_BYTES :]
                 return len(data)
-            self._left -= 1
+            self._remaining -= 1
             position = separator.end()
-        tail_length = len(self._before)
-        self._before = b""
+        tail_length = len(self._tail)
+        self._tail = b""
         return max(0, position - tail_length)

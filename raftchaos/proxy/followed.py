@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.proxy.commands import Command, Ending
+from raftchaos.proxy.commands import CloseMode, Command
 from raftchaos.proxy.delayline import NEVER
 from raftchaos.proxy.toxic import Toxic
 
 
-class Followed:
+class ProtocolFilter:
     """The parser and state of both directions of one connection. All hooks do nothing by default.
 
     The engine passes data to `observe` while no toxic is active, and to `on_data` otherwise. Methods with an `out`
@@ -18,32 +18,32 @@ class Followed:
 
     __slots__ = ()
 
-    broken = False
+    unparsable = False
     """Whether parsing has failed. The rest of the connection is then relayed as opaque bytes."""
-    lost = False
+    must_reset = False
     """Whether parsing has failed after a fault changed the stream, so that opaque relaying would corrupt it."""
-    ending: Ending | None = None
+    close_mode: CloseMode | None = None
     """If set, the connection is closed in this way after the data that was already sent."""
-    held = 0
+    delayed_count = 0
     """The number of frames that are being delayed."""
 
-    def follow(self, direction: int, data: bytes, now: float) -> None:
+    def observe(self, direction: int, data: bytes, now: float) -> None:
         """Parse data that the caller relays unchanged."""
 
-    def data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+    def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         """Parse data, let the toxics act on it, and send the result."""
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         """Replace the set of active toxics."""
 
-    def untouched(self, direction: int) -> int:
+    def skippable_bytes(self, direction: int) -> int:
         """Return how many bytes in this direction may bypass the filter while no toxic is active."""
         return 0
 
-    def passed(self, direction: int, count: int) -> None:
+    def on_skipped(self, direction: int, count: int) -> None:
         """Record that `count` bytes have bypassed the filter."""
 
-    def waits_since(self, *, client_closed: bool) -> float:
+    def waiting_since(self, *, client_closed: bool) -> float:
         """Return the time since which the oldest complete request has been waiting, or `NEVER` if none is.
 
         Args:
@@ -51,24 +51,24 @@ class Followed:
         """
         return NEVER
 
-    def drop(self) -> None:
+    def on_close(self) -> None:
         """Finish the bookkeeping of a connection that has closed."""
 
     @property
-    def unfinished(self) -> bool:
+    def has_pending_work(self) -> bool:
         """Whether data must go through `on_data` even without toxics, to finish what a fault began."""
         return False
 
-    def release(self, direction: int, now: float, out: list[Command]) -> None:
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         """Send the buffered bytes of an incomplete message, for example because the direction is closing."""
 
-    def settle(self, now: float, out: list[Command]) -> None:
+    def send_due(self, now: float, out: list[Command]) -> None:
         """Send the delayed data that is due."""
 
-    def next(self) -> float:
+    def next_deadline(self) -> float:
         """Return the time at which the next delayed data is due, or `NEVER`."""
         return NEVER
 
-    def full(self, direction: int) -> bool:
+    def is_full(self, direction: int) -> bool:
         """Return whether so much data is queued in this direction that reading should pause."""
         return False

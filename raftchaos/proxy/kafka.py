@@ -13,42 +13,42 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.proxy import kafka_messages as kafka
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
-from raftchaos.proxy.kafka_messages import Request
-from raftchaos.proxy.kafka_wire import Frames
-from raftchaos.proxy.pipes import Pipes
-from raftchaos.proxy.spoken import Piece, Spoken, Unreadable
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
+from raftchaos.proxy.kafka_messages import RequestHeader
+from raftchaos.proxy.kafka_wire import FrameSplitter
+from raftchaos.proxy.pipes import Pipeline
+from raftchaos.proxy.spoken import ProtocolError, RequestFragment, RequestResponseFilter
 from raftchaos.proxy.toxic import Toxic
 
-_NAMED: Final = 128 * 1024
+_MAX_METADATA_BYTES: Final = 128 * 1024
 """The largest Metadata response from which topic names are read. It holds about 3,000 partitions."""
-_TOPICS: Final = 10_000
+_MAX_TOPIC_NAMES: Final = 10_000
 _MAX_TOPIC_NAME_BYTES: Final = 249
 _FIRST_METADATA_VERSION_WITH_IDS: Final = 10
 _MAX_PENDING_RESPONSES_FACTOR: Final = 32
 """The multiple of `limits.PROXY_PIPELINE` at which parsing stops. One read cannot add that many before the pause."""
 
-TOPICS: Final[dict[int, bytes]] = {}
+TOPIC_NAMES: Final[dict[int, bytes]] = {}
 """Topic names by topic ID, for the newer requests that carry only IDs.
 
 Clients learn the IDs on any connection to any proxy of a cluster. Since IDs are globally unique, the whole process
 shares one table.
 """
 
-Amend = Callable[[bytes, float], bytes]
+ResponseRewrite = Callable[[bytes, float], bytes]
 """Takes a broker's response and its arrival time, and returns the bytes for the client, or raises `ProtocolError`.
 
 For Fetch, it receives only the first part of the response.
 """
 
 
-class Change(NamedTuple):
+class RequestChange(NamedTuple):
     """A fault's decision about one request."""
 
     request: bytes = b""
     """The frame for the broker. If it is empty, the broker gets nothing and the client gets `local_response`."""
-    answer: bytes = b""
-    amend: Amend | None = None
+    local_response: bytes = b""
+    rewrite_response: ResponseRewrite | None = None
 
 
 class KafkaToxic(Toxic):
@@ -58,11 +58,11 @@ class KafkaToxic(Toxic):
 
     protocol = "kafka"
 
-    def wants(self, key: int) -> bool:
+    def handles_api(self, key: int) -> bool:
         """Return whether the toxic may change requests with this API key, which are then buffered until complete."""
         return False
 
-    def change(self, request: Request, frame: bytes) -> Change | None:
+    def change_request(self, request: RequestHeader, frame: bytes) -> RequestChange | None:
         """Return the change to a complete request, or None to leave it as it is.
 
         Raises:
@@ -71,223 +71,251 @@ class KafkaToxic(Toxic):
         return None
 
 
-class _Due(NamedTuple):
+class _PendingResponse(NamedTuple):
     """A response that the client is waiting for."""
 
-    request: Request
-    own: bytes = b""
+    request: RequestHeader
+    local_response: bytes = b""
     """The response that a fault supplies, or b"" if the broker responds."""
-    amends: tuple[Amend, ...] = ()
-    size: int = 0
+    rewrites: tuple[ResponseRewrite, ...] = ()
+    request_size: int = 0
     """The size of the request if a fault changed it or its response, as an estimate of the memory retained."""
 
 
-class _Requests:
+class _RequestParser:
     """Adapts a `FrameSplitter` to the `RequestParser` interface. Each request is a pair of header and bytes."""
 
-    __slots__ = ("frames", "part")
+    __slots__ = ("buffer", "splitter")
 
-    def __init__(self, splitter: Frames) -> None:
-        self.frames = splitter
-        self.part = b""
+    def __init__(self, splitter: FrameSplitter) -> None:
+        self.splitter = splitter
+        self.buffer = b""
 
-    def feed(self, data: bytes) -> Iterator[Piece]:
-        self.part = b""
-        for fragment, is_first in self.frames.feed(data):
-            yield Piece(fragment, (kafka.request_of(fragment), fragment) if is_first else None)
-        self.part = self.frames.part
+    def feed(self, data: bytes) -> Iterator[RequestFragment]:
+        self.buffer = b""
+        for fragment, is_first in self.splitter.feed(data):
+            yield RequestFragment(fragment, (kafka.parse_request_header(fragment), fragment) if is_first else None)
+        self.buffer = self.splitter.buffer
 
 
-class Kafka(Spoken):
+class KafkaFilter(RequestResponseFilter):
     """Tracks the requests and responses of one connection to a broker."""
 
-    __slots__ = ("_answering", "_answers", "_changed", "_due", "_frames", "_told")
+    __slots__ = (
+        "_changed_request_bytes",
+        "_flushed_response_bytes",
+        "_in_pending_response",
+        "_pending",
+        "_request_frames",
+        "_response_frames",
+    )
 
     protocol: ClassVar[str] = "kafka"
 
-    def __init__(self, pipes: Pipes) -> None:
-        self._frames = Frames(self._of_request)
-        super().__init__(pipes, _Requests(self._frames))
-        self._answers = Frames(self._of_answer)
-        self._due: deque[_Due] = deque()
-        self._changed = 0  # The sum of `request_size` over all pending responses.
-        self._answering = False  # Whether the broker's current frame is the oldest pending response.
-        self._told = 0  # How much of the buffered start of a response was already relayed.
+    def __init__(self, pipes: Pipeline) -> None:
+        self._request_frames = FrameSplitter(self._request_bytes_needed)
+        super().__init__(pipes, _RequestParser(self._request_frames))
+        self._response_frames = FrameSplitter(self._response_bytes_needed)
+        self._pending: deque[_PendingResponse] = deque()
+        self._changed_request_bytes = 0  # The sum of `request_size` over all pending responses.
+        self._in_pending_response = False  # Whether the broker's current frame is the oldest pending response.
+        self._flushed_response_bytes = 0  # How much of the buffered start of a response was already relayed.
 
     @property
-    def unfinished(self) -> bool:
-        return self._swallows or self._changed > 0
+    def has_pending_work(self) -> bool:
+        return self._discarding_request or self._changed_request_bytes > 0
 
-    def full(self, direction: int) -> bool:
+    def is_full(self, direction: int) -> bool:
         return direction == UPSTREAM and (
-            len(self._due) >= limits.PROXY_PIPELINE or self._changed > limits.PROXY_BUFFER
+            len(self._pending) >= limits.MAX_PIPELINED_REQUESTS
+            or self._changed_request_bytes > limits.PROXY_BUFFER_BYTES
         )
 
-    def untouched(self, direction: int) -> int:
-        splitter = self._frames if direction == UPSTREAM else self._answers
-        return splitter.left - 1
+    def skippable_bytes(self, direction: int) -> int:
+        splitter = self._request_frames if direction == UPSTREAM else self._response_frames
+        return splitter.remaining_bytes - 1
 
-    def passed(self, direction: int, count: int) -> None:
-        splitter = self._frames if direction == UPSTREAM else self._answers
-        splitter.left -= count
+    def on_skipped(self, direction: int, count: int) -> None:
+        splitter = self._request_frames if direction == UPSTREAM else self._response_frames
+        splitter.remaining_bytes -= count
 
-    def _wanting(self, key: int) -> list[KafkaToxic]:
-        return [toxic for toxic in self.toxics if isinstance(toxic, KafkaToxic) and toxic.wants(key)]
+    def _toxics_for_api(self, key: int) -> list[KafkaToxic]:
+        return [toxic for toxic in self.toxics if isinstance(toxic, KafkaToxic) and toxic.handles_api(key)]
 
-    def _of_request(self, prefix: bytes, size: int) -> int:
+    def _request_bytes_needed(self, prefix: bytes, size: int) -> int:
         """Return how many bytes of a request to buffer: all of them if a toxic may change it."""
-        may_change = self.toxics and size <= limits.PROXY_REWRITTEN and self._wanting(int.from_bytes(prefix[4:6]))
-        return size if may_change else kafka.HEAD
+        may_change = (
+            self.toxics and size <= limits.MAX_REWRITE_BYTES and self._toxics_for_api(int.from_bytes(prefix[4:6]))
+        )
+        return size if may_change else kafka.INSPECTED_BYTES
 
-    def _of_answer(self, prefix: bytes, size: int) -> int:
+    def _response_bytes_needed(self, prefix: bytes, size: int) -> int:
         """Return how many bytes of a response to buffer, in order to rewrite it or to inspect it."""
-        if (pending := self._due_of(prefix)) is None:
+        if (pending := self._match_response(prefix)) is None:
             return 0
-        if pending.amends:
-            return kafka.HEAD if pending.request.api is kafka.FETCH or size > limits.PROXY_REWRITTEN else size
-        limit = _NAMED if pending.request.api is kafka.METADATA else kafka.HEAD
+        if pending.rewrites:
+            return (
+                kafka.INSPECTED_BYTES if pending.request.api is kafka.FETCH or size > limits.MAX_REWRITE_BYTES else size
+            )
+        limit = _MAX_METADATA_BYTES if pending.request.api is kafka.METADATA else kafka.INSPECTED_BYTES
         return size if size <= limit else 0
 
-    def _due_of(self, response: bytes) -> _Due | None:
+    def _match_response(self, response: bytes) -> _PendingResponse | None:
         """Return the oldest pending response if the frame has its correlation ID, and otherwise None (a SASL token)."""
-        if not self._due:
+        if not self._pending:
             return None
-        pending = self._due[0]
-        if pending.own or pending.request.number != int.from_bytes(response[4:8], signed=True):
+        pending = self._pending[0]
+        if pending.local_response or pending.request.correlation_id != int.from_bytes(response[4:8], signed=True):
             return None
         return pending
 
     # ---- Requests
 
-    def overhear(self, direction: int, data: bytes) -> None:
+    def parse_passively(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
-            if self._frames.single(data):
-                self.take((kafka.request_of(data), data))
+            if self._request_frames.is_single_frame(data):
+                self.on_request_forwarded((kafka.parse_request_header(data), data))
             else:
-                self.follow_requests(data)
-        elif self._answers.single(data):
-            self._hear(data, is_first=True)
+                self.observe_requests(data)
+        elif self._response_frames.is_single_frame(data):
+            self._track_response(data, is_first=True)
         else:
-            for fragment, is_first in self._answers.feed(data):
-                self._hear(fragment, is_first=is_first)
-            self._told = len(self._answers.part)
+            for fragment, is_first in self._response_frames.feed(data):
+                self._track_response(fragment, is_first=is_first)
+            self._flushed_response_bytes = len(self._response_frames.buffer)
 
-    def take(self, request: tuple[Request | None, bytes]) -> None:
+    def on_request_forwarded(self, request: tuple[RequestHeader | None, bytes]) -> None:
         header = request[0]
-        if header is not None and header.answered:
-            self._owe(_Due(header))
+        if header is not None and header.expects_response:
+            self._expect_response(_PendingResponse(header))
 
-    def _owe(self, pending: _Due) -> None:
-        if len(self._due) >= _MAX_PENDING_RESPONSES_FACTOR * limits.PROXY_PIPELINE:
-            raise Unreadable
-        self._due.append(pending)
-        self.timed.asked(kafka.name_of(pending.request.key))
+    def _expect_response(self, pending: _PendingResponse) -> None:
+        if len(self._pending) >= _MAX_PENDING_RESPONSES_FACTOR * limits.MAX_PIPELINED_REQUESTS:
+            raise ProtocolError
+        self._pending.append(pending)
+        self.command_timer.on_request(kafka.api_name(pending.request.key))
 
-    def exchange(self, request: tuple[Request | None, bytes], now: float, out: list[Command]) -> bytes | None:
+    def intercept_request(
+        self, request: tuple[RequestHeader | None, bytes], now: float, out: list[Command]
+    ) -> bytes | None:
         header, frame = request
         if header is None:
             return None
-        change = Change(frame)
+        change = RequestChange(frame)
         rewrites = []
-        for toxic in self._wanting(header.key):
+        for toxic in self._toxics_for_api(header.key):
             try:
-                if header.api is None or self._frames.left:
-                    raise Unreadable
-                if (next_change := toxic.change(header, change.request)) is None:
+                if header.api is None or self._request_frames.remaining_bytes:
+                    raise ProtocolError
+                if (next_change := toxic.change_request(header, change.request)) is None:
                     continue
-            except Unreadable:
-                toxic.not_http("unfollowed_kafka")
+            except ProtocolError:
+                toxic.on_not_http("unfollowed_kafka")
                 continue
             change = next_change
-            if change.amend:
-                rewrites.append(change.amend)
+            if change.rewrite_response:
+                rewrites.append(change.rewrite_response)
             if not change.request:
                 break
         if change.request is frame and not rewrites:
             return None
-        if header.answered:
-            self._owe(_Due(header, change.answer, tuple(reversed(rewrites)), len(frame)))
-            self._changed += len(frame)
+        if header.expects_response:
+            self._expect_response(
+                _PendingResponse(header, change.local_response, tuple(reversed(rewrites)), len(frame))
+            )
+            self._changed_request_bytes += len(frame)
         else:
             # Closing the connection is the only way for a broker to report an error to a producer with acks=0.
-            self.ending = Ending.CLOSE
+            self.close_mode = CloseMode.CLOSE
         return change.request
 
     # ---- Responses
 
-    def settled(self, now: float, out: list[Command]) -> None:
-        self.pipes.emit(DOWNSTREAM, None, self._own(now), now, out)
+    def after_client_data(self, now: float, out: list[Command]) -> None:
+        self.pipes.emit(DOWNSTREAM, None, self._take_local_responses(now), now, out)
 
-    def held_back(self, direction: int) -> bytes:
-        return super().held_back(direction) if direction == UPSTREAM else self._answers.part[self._told :]
+    def unsent_bytes(self, direction: int) -> bytes:
+        return (
+            super().unsent_bytes(direction)
+            if direction == UPSTREAM
+            else self._response_frames.buffer[self._flushed_response_bytes :]
+        )
 
-    def release(self, direction: int, now: float, out: list[Command]) -> None:
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM:
-            super().release(direction, now, out)
+            super().flush_partial(direction, now, out)
         else:
-            self.pass_on(DOWNSTREAM, self.held_back(DOWNSTREAM), now, out)
-            self._told = len(self._answers.part)
+            self.forward(DOWNSTREAM, self.unsent_bytes(DOWNSTREAM), now, out)
+            self._flushed_response_bytes = len(self._response_frames.buffer)
 
-    def say(self, data: bytes, now: float, out: list[Command]) -> None:
-        for fragment, is_first in self._answers.feed(data):
-            pending = self._due_of(fragment) if is_first else None
-            already_sent = self._told
-            self._told = 0
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        for fragment, is_first in self._response_frames.feed(data):
+            pending = self._match_response(fragment) if is_first else None
+            already_sent = self._flushed_response_bytes
+            self._flushed_response_bytes = 0
             if pending is None or already_sent:
                 output = fragment[already_sent:]
             else:
-                output = self._amended(pending, fragment, now)
-            self._hear(fragment, is_first=is_first, rewritten=output)
-            self.pass_on(DOWNSTREAM, output + self._own(now), now, out, length=len(fragment) - already_sent)
-        if not (self._due and self._due[0].amends):
-            self.release(DOWNSTREAM, now, out)
+                output = self._apply_rewrites(pending, fragment, now)
+            self._track_response(fragment, is_first=is_first, rewritten=output)
+            self.forward(
+                DOWNSTREAM, output + self._take_local_responses(now), now, out, length=len(fragment) - already_sent
+            )
+        if not (self._pending and self._pending[0].rewrites):
+            self.flush_partial(DOWNSTREAM, now, out)
 
-    def _amended(self, pending: _Due, response: bytes, now: float) -> bytes:
+    def _apply_rewrites(self, pending: _PendingResponse, response: bytes, now: float) -> bytes:
         try:
-            for rewrite in pending.amends:
+            for rewrite in pending.rewrites:
                 response = rewrite(response, now)
-        except Unreadable:
-            for toxic in self._wanting(pending.request.key):
-                toxic.not_http("unfollowed_kafka")
+        except ProtocolError:
+            for toxic in self._toxics_for_api(pending.request.key):
+                toxic.on_not_http("unfollowed_kafka")
         return response
 
-    def _own(self, now: float) -> bytes:
+    def _take_local_responses(self, now: float) -> bytes:
         """Remove and return the local responses at the front of the queue, unless a broker's frame is in progress."""
         responses = []
-        while self._due and self._due[0].own and not (self._answers.left or self._answers.part):
-            responses.append(self._amended(self._due[0], self._due[0].own, now))
-            self._answered(failed=True)
+        while (
+            self._pending
+            and self._pending[0].local_response
+            and not (self._response_frames.remaining_bytes or self._response_frames.buffer)
+        ):
+            responses.append(self._apply_rewrites(self._pending[0], self._pending[0].local_response, now))
+            self._on_response_complete(failed=True)
         return b"".join(responses)
 
-    def _hear(self, fragment: bytes, *, is_first: bool, rewritten: bytes = b"") -> None:
+    def _track_response(self, fragment: bytes, *, is_first: bool, rewritten: bytes = b"") -> None:
         """Track a fragment from the broker. If a fault rewrites it, `rewritten` is what the client receives."""
         failed = False
         if is_first:
-            pending = self._due_of(fragment)
-            self._answering = pending is not None
-            if pending is None and self._due:
+            pending = self._match_response(fragment)
+            self._in_pending_response = pending is not None
+            if pending is None and self._pending:
                 # The broker skipped a request, or the filter mistook other bytes for one.
-                raise Unreadable
-            if pending is not None and pending.request.api is kafka.METADATA and len(fragment) <= _NAMED:
-                _learn_topics(pending.request, fragment)
-            failed = pending is not None and pending.request.failed(rewritten if pending.amends else fragment)
-        if self._answering and not self._answers.left:
-            self._answered(failed=failed)
+                raise ProtocolError
+            if pending is not None and pending.request.api is kafka.METADATA and len(fragment) <= _MAX_METADATA_BYTES:
+                _record_topic_names(pending.request, fragment)
+            failed = pending is not None and pending.request.is_error_response(
+                rewritten if pending.rewrites else fragment
+            )
+        if self._in_pending_response and not self._response_frames.remaining_bytes:
+            self._on_response_complete(failed=failed)
 
-    def _answered(self, *, failed: bool) -> None:
-        self.timed.answered(failed=failed)
-        pending = self._due.popleft()
-        self._changed -= pending.size
+    def _on_response_complete(self, *, failed: bool) -> None:
+        self.command_timer.on_response(failed=failed)
+        pending = self._pending.popleft()
+        self._changed_request_bytes -= pending.request_size
 
 
-def _learn_topics(request: Request, response: bytes) -> None:
+def _record_topic_names(request: RequestHeader, response: bytes) -> None:
     """Add the topics of a Metadata response to `TOPIC_NAMES`, and evict the oldest entries beyond its limit."""
     if request.version < _FIRST_METADATA_VERSION_WITH_IDS:
         return
-    with contextlib.suppress(Unreadable):
-        for topic in request.read_answer(response, kafka.METADATA.answer).fields["topics"] or ():
+    with contextlib.suppress(ProtocolError):
+        for topic in request.read_response(response, kafka.METADATA.response_schema).fields["topics"] or ():
             if topic["id"] and topic["name"]:
-                TOPICS.pop(topic["id"], None)
-                TOPICS[topic["id"]] = topic["name"][:_MAX_TOPIC_NAME_BYTES]
-    while len(TOPICS) > _TOPICS:
-        del TOPICS[next(iter(TOPICS))]
+                TOPIC_NAMES.pop(topic["id"], None)
+                TOPIC_NAMES[topic["id"]] = topic["name"][:_MAX_TOPIC_NAME_BYTES]
+    while len(TOPIC_NAMES) > _MAX_TOPIC_NAMES:
+        del TOPIC_NAMES[next(iter(TOPIC_NAMES))]

@@ -12,71 +12,71 @@ from collections.abc import Sequence
 
 from raftchaos import limits
 from raftchaos.proxy import http2
-from raftchaos.proxy.calls import Call, Touch, status_of
+from raftchaos.proxy.calls import Http2Stream, StreamAction, grpc_to_http_status
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
-from raftchaos.proxy.delayline import NEVER, DelayLine
-from raftchaos.proxy.followed import Followed
-from raftchaos.proxy.http2 import Fields, Frame, NotHttp2
-from raftchaos.proxy.pipes import DIRECTIONS, Pipes
-from raftchaos.proxy.stats import Stats
+from raftchaos.proxy.delayline import NEVER, DelayQueue
+from raftchaos.proxy.followed import ProtocolFilter
+from raftchaos.proxy.http2 import Frame, HeaderList, Http2ParseError
+from raftchaos.proxy.pipes import DIRECTIONS, Pipeline
+from raftchaos.proxy.stats import ProxyCounters
 from raftchaos.proxy.toxic import Toxic
 
 _ACK = 0x1
-_ANSWER: Fields = [(b":status", b"200"), (b"content-type", b"application/grpc")]
+_GRPC_RESPONSE_HEADERS: HeaderList = [(b":status", b"200"), (b"content-type", b"application/grpc")]
 
 
-class Http2(Followed):
+class Http2Filter(ProtocolFilter):
     """Tracks the streams of one HTTP/2 connection, and applies toxics to them."""
 
     __slots__ = (
-        "_bytes",
-        "_calls",
-        "_count",
-        "_due",
-        "_holding",
-        "_last",
+        "_deadlines",
+        "_delayed_bytes",
+        "_delayed_streams",
+        "_directions",
+        "_last_stream_id",
+        "_modified",
         "_now",
         "_pipes",
-        "_touched",
+        "_stream_count",
+        "_streams",
         "_toxics",
-        "_ways",
-        "broken",
-        "lost",
+        "must_reset",
         "stats",
+        "unparsable",
     )
 
-    def __init__(self, pipes: Pipes, stats: Stats) -> None:
+    def __init__(self, pipes: Pipeline, stats: ProxyCounters) -> None:
         """Create a filter that records each stream's duration and equivalent HTTP status in `stats`."""
         self._pipes = pipes
         self.stats = stats
         self._now = 0.0
-        self._ways = (http2.Way(http2.PREFACE), http2.Way(b""))
-        self._calls: dict[int, Call] = {}  # The open streams by ID.
-        self._last = 0
-        self._count = 0
+        self._directions = (http2.DirectionState(http2.PREFACE), http2.DirectionState(b""))
+        self._streams: dict[int, Http2Stream] = {}  # The open streams by ID.
+        self._last_stream_id = 0
+        self._stream_count = 0
         self._toxics: list[Toxic] = []
-        self._touched = False
-        self._holding: dict[Call, None] = {}  # An ordered set.
-        self._bytes = [0, 0]  # Indexed by direction.
-        self._due: list[tuple[float, int, int]] = []  # A heap of (due time, stream ID, direction).
-        self.broken = False
-        self.lost = False
+        self._modified = False
+        self._delayed_streams: dict[Http2Stream, None] = {}  # An ordered set.
+        self._delayed_bytes = [0, 0]  # Indexed by direction.
+        self._deadlines: list[tuple[float, int, int]] = []  # A heap of (due time, stream ID, direction).
+        self.unparsable = False
+        self.must_reset = False
 
     # ---- Tracking
 
-    def follow(self, direction: int, data: bytes, now: float) -> None:
+    def observe(self, direction: int, data: bytes, now: float) -> None:
         self._now = now
-        state = self._ways[direction]
+        state = self._directions[direction]
         try:
             for frame in state.reader.feed(data):
-                stream, _, _ = self._track(direction, frame)
-                self._forget(stream)
-        except NotHttp2:
-            self.broken = True
-        state.released = len(state.reader.part)
-        state.raw = state.reader.amid_data
+                stream, _, _ = self._track_frame(direction, frame)
+                self._retire_if_closed(stream)
+        except Http2ParseError:
+            self.unparsable = True
+        state.flushed_bytes = len(state.reader.buffer)
+        state.relaying_data_frame = state.reader.in_data_frame
 
-    def _track(self, direction: int, frame: Frame) -> tuple[Call | None, Fields, list[int]]:
+    def _track_frame(self, direction: int, frame: Frame) -> tuple[Http2Stream | None, HeaderList, list[int]]:
         """Update the connection's state for a frame.
 
         Returns:
@@ -85,348 +85,378 @@ class Http2(Followed):
         Raises:
             Http2ParseError: A header block is invalid, or too many streams are open.
         """
-        fields: Fields = []
+        fields: HeaderList = []
         message_ends: list[int] = []
-        stream = self._calls.get(frame.stream)
+        stream = self._streams.get(frame.stream_id)
         if frame.kind == http2.SETTINGS and not frame.flags & _ACK:
-            self._ways[1 - direction].blocks.settings(frame.payload)
+            self._directions[1 - direction].decoder.apply_settings(frame.payload)
         elif frame.kind == http2.HEADERS:
-            fields = self._ways[direction].blocks.fields(frame.payload)
-            if direction == UPSTREAM and frame.stream > self._last:
-                stream = self._opened(frame.stream, fields)
+            fields = self._directions[direction].decoder.decode(frame.payload)
+            if direction == UPSTREAM and frame.stream_id > self._last_stream_id:
+                stream = self._open_stream(frame.stream_id, fields)
         if stream is not None:
             if direction == DOWNSTREAM and frame.kind == http2.HEADERS:
-                stream.heads += 1
-                stream.answered(fields)
-            if frame.kind == http2.DATA and stream.counters is not None:
-                message_ends = stream.counters[direction].ends(frame.payload)
-            if frame.ends:
+                stream.response_header_blocks += 1
+                stream.on_response_headers(fields)
+            if frame.kind == http2.DATA and stream.message_counters is not None:
+                message_ends = stream.message_counters[direction].find_message_ends(frame.payload)
+            if frame.ends_stream:
                 stream.closed[direction] = True
                 if direction == UPSTREAM:
-                    stream.said = self._now
+                    stream.request_ended_at = self._now
             elif frame.kind == http2.RST_STREAM:
-                stream.given_up(by_client=direction == UPSTREAM)
+                stream.on_reset(by_client=direction == UPSTREAM)
                 stream.closed = [True, True]
         return stream, fields, message_ends
 
-    def _opened(self, stream_id: int, fields: Fields) -> Call | None:
-        self._last = stream_id
-        if len(self._calls) >= limits.HTTP2_STREAMS:
-            if not self._touched:
-                raise NotHttp2("more open streams than are followed")
+    def _open_stream(self, stream_id: int, fields: HeaderList) -> Http2Stream | None:
+        self._last_stream_id = stream_id
+        if len(self._streams) >= limits.MAX_HTTP2_STREAMS:
+            if not self._modified:
+                raise Http2ParseError("more open streams than are followed")
             # REFUSED_STREAM tells the client that it can safely retry (RFC 9113, 8.7).
-            self._ways[DOWNSTREAM].put(http2.reset_frame(stream_id, http2.REFUSED_STREAM))
+            self._directions[DOWNSTREAM].enqueue(http2.rst_stream_frame(stream_id, http2.REFUSED_STREAM))
             return None
-        self._calls[stream_id] = stream = Call(stream_id, self._count, fields, self._now)
-        self._count += 1
+        self._streams[stream_id] = stream = Http2Stream(stream_id, self._stream_count, fields, self._now)
+        self._stream_count += 1
         self.stats.requests += 1
         return stream
 
-    def _forget(self, stream: Call | None) -> None:
+    def _retire_if_closed(self, stream: Http2Stream | None) -> None:
         """Retire the stream if both sides are closed and none of its frames is delayed."""
-        if stream is not None and all(stream.closed) and not stream.waits(UPSTREAM) and not stream.waits(DOWNSTREAM):
-            self._over(stream, stream.status)
+        if (
+            stream is not None
+            and all(stream.closed)
+            and not stream.has_delayed_frames(UPSTREAM)
+            and not stream.has_delayed_frames(DOWNSTREAM)
+        ):
+            self._retire(stream, stream.status)
 
-    def _over(self, stream: Call, status: int) -> None:
+    def _retire(self, stream: Http2Stream, status: int) -> None:
         """Stop tracking the stream, and record its outcome. Status 0 means that it got no response."""
-        if self._calls.pop(stream.stream, None) is None:
+        if self._streams.pop(stream.stream_id, None) is None:
             return
-        if stream.watcher is not None:
-            stream.watcher.ended(status, self._now - stream.began)
-            if stream.watcher.apart:
+        if stream.observer is not None:
+            stream.observer.on_complete(status, self._now - stream.started_at)
+            if stream.observer.excluded_from_stats:
                 return
-        if not stream.left:
-            self.stats.counts.ended(stream.head, status, self._now - stream.began)
+        if not stream.canceled_by_client:
+            self.stats.current_second.record_request(stream.head, status, self._now - stream.started_at)
             if stream.sampled is not None:
-                self.stats.counts.grouped(stream.sampled, status, self._now - stream.began)
-            if stream.touch is not None:
-                self.stats.counts.touch(stream.head)
+                self.stats.current_second.record_sample_membership(
+                    stream.sampled, status, self._now - stream.started_at
+                )
+            if stream.action is not None:
+                self.stats.current_second.record_touched(stream.head)
 
     # ---- Applying toxics
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         self._now = now
         previous_toxics = self._toxics
-        self._toxics = [toxic for toxic in toxics if toxic.calls]
-        for stream in list(self._calls.values()):
-            if stream.touch is not None and stream.touch.gone:
-                stream.touch = None
+        self._toxics = [toxic for toxic in toxics if toxic.acts_on_calls]
+        for stream in list(self._streams.values()):
+            if stream.action is not None and stream.action.fault_ended:
+                stream.action = None
                 for direction in DIRECTIONS:
-                    self._let_go(stream, direction, NEVER)
-            self._ask(stream, [toxic for toxic in self._toxics if toxic not in previous_toxics], fresh=False)
-        self._send(now, out)
-        if not self._toxics and not self._touched:
+                    self._release_due_frames(stream, direction, NEVER)
+            self._offer_to_toxics(
+                stream, [toxic for toxic in self._toxics if toxic not in previous_toxics], fresh=False
+            )
+        self._emit_output(now, out)
+        if not self._toxics and not self._modified:
             for direction in DIRECTIONS:
-                self._pipes.emit(direction, None, self._unsent(direction), now, out)
+                self._pipes.emit(direction, None, self._take_partial_frame(direction), now, out)
 
     @staticmethod
-    def _ask(stream: Call, toxics: Sequence[Toxic], *, fresh: bool) -> None:
+    def _offer_to_toxics(stream: Http2Stream, toxics: Sequence[Toxic], *, fresh: bool) -> None:
         """Give the stream the action of the first toxic that selects it, unless it already has one.
 
         Args:
             fresh: Whether the server has yet to see the stream.
         """
-        stream.asked = True
-        if stream.touch is None:
-            stream.touch = next((action for toxic in toxics if (action := toxic.call(stream, fresh=fresh))), None)
-            stream.passed = 0
+        stream.offered_to_toxics = True
+        if stream.action is None:
+            stream.action = next((action for toxic in toxics if (action := toxic.on_call(stream, fresh=fresh))), None)
+            stream.messages_since_action = 0
 
-    def data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
-        if not self._toxics and not self._touched:
-            self.follow(direction, data, now)
+    def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+        if not self._toxics and not self._modified:
+            self.observe(direction, data, now)
             self._pipes.emit(direction, None, data, now, out)
             return
         self._now = now
-        state = self._ways[direction]
+        state = self._directions[direction]
         unrelayed = b""
         try:
             for frame in state.reader.feed(data):
                 unrelayed = frame.raw
-                stream, fields, message_ends = self._track(direction, frame)
+                stream, fields, message_ends = self._track_frame(direction, frame)
                 unrelayed = b""
-                self._relay(direction, frame, stream, fields, message_ends, now)
-                self._forget(stream)
-                if not state.busy and state.later:
-                    state.out.append(state.taken())
-        except NotHttp2:
-            self.broken = True
-            self.lost = self._touched
-            state.out.append((unrelayed + state.reader.part)[state.released :])
-            self._ways[1 - direction].out.append(self._unsent(1 - direction))
-        self._send(now, out)
+                self._relay_frame(direction, frame, stream, fields, message_ends, now)
+                self._retire_if_closed(stream)
+                if not state.is_mid_frame and state.deferred:
+                    state.output.append(state.take_output())
+        except Http2ParseError:
+            self.unparsable = True
+            self.must_reset = self._modified
+            state.output.append((unrelayed + state.reader.buffer)[state.flushed_bytes :])
+            self._directions[1 - direction].output.append(self._take_partial_frame(1 - direction))
+        self._emit_output(now, out)
 
-    def _relay(
-        self, direction: int, frame: Frame, stream: Call | None, fields: Fields, message_ends: list[int], now: float
+    def _relay_frame(
+        self,
+        direction: int,
+        frame: Frame,
+        stream: Http2Stream | None,
+        fields: HeaderList,
+        message_ends: list[int],
+        now: float,
     ) -> None:
         """Forward, change, delay or drop a frame, as the action of its stream requires."""
-        state = self._ways[direction]
-        already_sent = state.released
-        state.released = 0
-        if already_sent or state.raw or not frame.stream or (stream is None and not self._touched):
+        state = self._directions[direction]
+        already_sent = state.flushed_bytes
+        state.flushed_bytes = 0
+        if already_sent or state.relaying_data_frame or not frame.stream_id or (stream is None and not self._modified):
             # A frame passes unchanged if the receiver already has part of it, or if no fault can apply to it.
-            state.out.append(frame.raw[already_sent:])
-            state.raw = frame.kind == http2.DATA and not frame.last
+            state.output.append(frame.raw[already_sent:])
+            state.relaying_data_frame = frame.kind == http2.DATA and not frame.is_last_part
             if stream is not None:
-                stream.asked = True
-        elif stream is None or (stream.touch is not None and stream.touch.at_once):
-            self._swallow(direction, frame)
+                stream.offered_to_toxics = True
+        elif stream is None or (stream.action is not None and stream.action.replies_locally):
+            self._discard_frame(direction, frame)
         elif frame.kind == http2.HEADERS:
-            self._headers(direction, frame, stream, fields, now)
+            self._relay_headers(direction, frame, stream, fields, now)
         elif frame.kind == http2.DATA:
-            self._data(direction, frame, stream, message_ends, now)
+            self._relay_data(direction, frame, stream, message_ends, now)
         elif frame.kind == http2.RST_STREAM:
-            self._reset(direction, frame, stream, now)
+            self._relay_reset(direction, frame, stream, now)
         else:
-            state.put(frame.raw)
+            state.enqueue(frame.raw)
 
-    def _swallow(self, direction: int, frame: Frame) -> None:
+    def _discard_frame(self, direction: int, frame: Frame) -> None:
         """Drop a frame of a stream that the receiver does not know or considers closed."""
         if frame.kind == http2.HEADERS:
-            self._ways[direction].rewriting = True
-        self._give_back(direction, frame.window)
+            self._directions[direction].reencodes_headers = True
+        self._refund_window(direction, frame.window_bytes)
 
-    def _give_back(self, direction: int, byte_count: int, stream_id: int = 0) -> None:
+    def _refund_window(self, direction: int, byte_count: int, stream_id: int = 0) -> None:
         """Return flow-control credit to the sender for dropped bytes, which the receiver will never acknowledge."""
         if byte_count:
-            self._touched = True
-            self._ways[1 - direction].put(http2.window_frame(stream_id, byte_count))
+            self._modified = True
+            self._directions[1 - direction].enqueue(http2.window_update_frame(stream_id, byte_count))
 
-    def _headers(self, direction: int, frame: Frame, stream: Call, fields: Fields, now: float) -> None:
-        state = self._ways[direction]
-        if direction == UPSTREAM and not stream.asked:
+    def _relay_headers(self, direction: int, frame: Frame, stream: Http2Stream, fields: HeaderList, now: float) -> None:
+        state = self._directions[direction]
+        if direction == UPSTREAM and not stream.offered_to_toxics:
             original_head = stream.head
-            self._ask(stream, self._toxics, fresh=True)
+            self._offer_to_toxics(stream, self._toxics, fresh=True)
             if stream.head is not original_head:
                 fields = [*(field for field in fields if field[0].startswith(b":")), *stream.head.headers]
-                state.rewriting = True
-        action = stream.touch
-        if action is not None and action.at_once:
-            state.rewriting = True
+                state.reencodes_headers = True
+        action = stream.action
+        if action is not None and action.replies_locally:
+            state.reencodes_headers = True
             if action.delays:
-                self._answer_later(stream, action, frame, now)
+                self._schedule_local_reply(stream, action, frame, now)
             else:
-                self._finish(stream, action)
+                self._terminate_stream(stream, action)
             return
-        if direction == DOWNSTREAM and stream.heads == 1 and action is not None and action.name:
-            fields = fields + action.name
-            state.rewriting = True
-        if stream.waits(direction) or (frame.ends and action is not None and _delays(action, direction)):
-            state.rewriting = True
-            self._hold(stream, direction, http2.headers_frame(stream.stream, fields, end=frame.ends), frame, 0, now)
-        elif state.rewriting:
-            self._touched = True
-            state.put(http2.headers_frame(stream.stream, fields, end=frame.ends))
+        if (
+            direction == DOWNSTREAM
+            and stream.response_header_blocks == 1
+            and action is not None
+            and action.fault_name_headers
+        ):
+            fields = fields + action.fault_name_headers
+            state.reencodes_headers = True
+        if stream.has_delayed_frames(direction) or (
+            frame.ends_stream and action is not None and _delays_direction(action, direction)
+        ):
+            state.reencodes_headers = True
+            self._delay_frame(
+                stream, direction, http2.headers_frame(stream.stream_id, fields, end=frame.ends_stream), frame, 0, now
+            )
+        elif state.reencodes_headers:
+            self._modified = True
+            state.enqueue(http2.headers_frame(stream.stream_id, fields, end=frame.ends_stream))
         else:
-            state.put(frame.raw)
+            state.enqueue(frame.raw)
 
-    def _data(self, direction: int, frame: Frame, stream: Call, message_ends: list[int], now: float) -> None:
-        state = self._ways[direction]
-        action = stream.touch
+    def _relay_data(
+        self, direction: int, frame: Frame, stream: Http2Stream, message_ends: list[int], now: float
+    ) -> None:
+        state = self._directions[direction]
+        action = stream.action
         action_applies = action is not None and direction in action.directions and stream.is_grpc
         payload = frame.payload
         truncate = False
-        if action is not None and action_applies and action.after:
-            truncate = stream.passed + len(message_ends) >= action.after
+        if action is not None and action_applies and action.truncate_after:
+            truncate = stream.messages_since_action + len(message_ends) >= action.truncate_after
             if truncate:
-                payload = payload[: message_ends[action.after - stream.passed - 1]]
-            stream.passed += len(message_ends)
-        must_delay = stream.waits(direction) or (action is not None and action_applies and action.delays)
-        if frame.first and not must_delay and not truncate and (frame.last or not action_applies):
-            state.put(frame.raw)
-            state.raw = not frame.last
+                payload = payload[: message_ends[action.truncate_after - stream.messages_since_action - 1]]
+            stream.messages_since_action += len(message_ends)
+        must_delay = stream.has_delayed_frames(direction) or (action is not None and action_applies and action.delays)
+        if frame.is_first_part and not must_delay and not truncate and (frame.is_last_part or not action_applies):
+            state.enqueue(frame.raw)
+            state.relaying_data_frame = not frame.is_last_part
             return
         # Re-encoding drops the padding, for which the stream's own window needs a refund as well.
-        self._give_back(direction, frame.window - len(frame.payload), stream.stream)
-        self._give_back(direction, frame.window - len(payload))
+        self._refund_window(direction, frame.window_bytes - len(frame.payload), stream.stream_id)
+        self._refund_window(direction, frame.window_bytes - len(payload))
         frames = b""
-        if payload or (frame.ends and not truncate):
-            frames = http2.data_frame(stream.stream, payload, end=frame.ends and not truncate)
-        self._touched = True
+        if payload or (frame.ends_stream and not truncate):
+            frames = http2.data_frame(stream.stream_id, payload, end=frame.ends_stream and not truncate)
+        self._modified = True
         if must_delay:
-            self._hold(stream, direction, frames, frame, len(message_ends), now)
+            self._delay_frame(stream, direction, frames, frame, len(message_ends), now)
         elif frames:
-            state.put(frames)
+            state.enqueue(frames)
         if truncate and action is not None:
-            self._finish(stream, action)
+            self._terminate_stream(stream, action)
 
-    def _answer_later(self, stream: Call, action: Touch, frame: Frame, now: float) -> None:
+    def _schedule_local_reply(self, stream: Http2Stream, action: StreamAction, frame: Frame, now: float) -> None:
         """Queue a delayed Trailers-Only response for a stream that the server never sees."""
-        fields = _ANSWER + (action.trailers or [])
-        self._ways[DOWNSTREAM].rewriting = True
+        fields = _GRPC_RESPONSE_HEADERS + (action.trailers or [])
+        self._directions[DOWNSTREAM].reencodes_headers = True
         stream.closed = [True, True]
-        stream.status = status_of(fields) or 0
-        self._hold(stream, DOWNSTREAM, http2.headers_frame(stream.stream, fields, end=True), frame, 0, now)
+        stream.status = grpc_to_http_status(fields) or 0
+        self._delay_frame(stream, DOWNSTREAM, http2.headers_frame(stream.stream_id, fields, end=True), frame, 0, now)
 
-    def _finish(self, stream: Call, action: Touch) -> None:
+    def _terminate_stream(self, stream: Http2Stream, action: StreamAction) -> None:
         """End the stream with the action's trailers or with a reset. Its later frames are dropped."""
-        self._touched = True
-        to_client = self._ways[DOWNSTREAM]
-        to_server = self._ways[UPSTREAM]
+        self._modified = True
+        to_client = self._directions[DOWNSTREAM]
+        to_server = self._directions[UPSTREAM]
         if action.trailers is None:
-            to_client.put(http2.reset_frame(stream.stream, http2.INTERNAL_ERROR))
+            to_client.enqueue(http2.rst_stream_frame(stream.stream_id, http2.INTERNAL_ERROR))
         else:
-            to_client.rewriting = True
-            fields = action.trailers if stream.heads else _ANSWER + action.trailers
-            to_client.put(http2.headers_frame(stream.stream, fields, end=True))
-        if not action.at_once and not all(stream.closed):
-            to_server.put(http2.reset_frame(stream.stream, http2.CANCEL))
-        self._over(stream, status_of(action.trailers or []) or 0)
-        action.done()
+            to_client.reencodes_headers = True
+            fields = action.trailers if stream.response_header_blocks else _GRPC_RESPONSE_HEADERS + action.trailers
+            to_client.enqueue(http2.headers_frame(stream.stream_id, fields, end=True))
+        if not action.replies_locally and not all(stream.closed):
+            to_server.enqueue(http2.rst_stream_frame(stream.stream_id, http2.CANCEL))
+        self._retire(stream, grpc_to_http_status(action.trailers or []) or 0)
+        action.on_terminated()
 
-    def _reset(self, direction: int, frame: Frame, stream: Call, now: float) -> None:
+    def _relay_reset(self, direction: int, frame: Frame, stream: Http2Stream, now: float) -> None:
         """Forward an RST_STREAM frame, and drop the stream's delayed frames in the opposite direction."""
-        if stream.waits(direction):
-            self._hold(stream, direction, frame.raw, frame, 0, now)
+        if stream.has_delayed_frames(direction):
+            self._delay_frame(stream, direction, frame.raw, frame, 0, now)
         else:
-            self._ways[direction].put(frame.raw)
-        queue = stream.lines[1 - direction]
+            self._directions[direction].enqueue(frame.raw)
+        queue = stream.delay_queues[1 - direction]
         if queue is not None:
             dropped = queue.flush()
-            self._bytes[1 - direction] -= sum(len(data) for _, data, _ in dropped)
-            self._give_back(1 - direction, sum(http2.window_of(data) for _, data, _ in dropped))
-            self._let_go(stream, 1 - direction, now)
+            self._delayed_bytes[1 - direction] -= sum(len(data) for _, data, _ in dropped)
+            self._refund_window(1 - direction, sum(http2.flow_controlled_bytes(data) for _, data, _ in dropped))
+            self._release_due_frames(stream, 1 - direction, now)
 
     # ---- Delayed frames
 
-    def _hold(
-        self, stream: Call, direction: int, data: bytes, frame: Frame, completed_messages: int, now: float
+    def _delay_frame(
+        self, stream: Http2Stream, direction: int, data: bytes, frame: Frame, completed_messages: int, now: float
     ) -> None:
         """Queue `data` in place of `frame`, which completes `completed_messages` gRPC messages."""
-        self._touched = True
-        action = stream.touch
+        self._modified = True
+        action = stream.action
         due_time = now
-        if action is not None and stream.counters is not None and _delays(action, direction):
-            message_count = stream.counters[direction].count
+        if action is not None and stream.message_counters is not None and _delays_direction(action, direction):
+            message_count = stream.message_counters[direction].count
             message_index = (
                 message_count - completed_messages
                 if frame.kind == http2.DATA and frame.payload
                 else max(0, message_count - 1)
             )
-            due_time = action.due(direction, message_index, now)
-        queue = stream.lines[direction]
+            due_time = action.due_time(direction, message_index, now)
+        queue = stream.delay_queues[direction]
         if queue is None:
-            queue = stream.lines[direction] = DelayLine(self._pipes.budget)
+            queue = stream.delay_queues[direction] = DelayQueue(self._pipes.budget)
         queue.push(due_time, data)
-        heapq.heappush(self._due, (queue.chunks[-1][0], stream.stream, direction))
-        self._bytes[direction] += len(data)
-        self._holding[stream] = None
+        heapq.heappush(self._deadlines, (queue.chunks[-1][0], stream.stream_id, direction))
+        self._delayed_bytes[direction] += len(data)
+        self._delayed_streams[stream] = None
 
-    def _let_go(self, stream: Call, direction: int, now: float) -> None:
+    def _release_due_frames(self, stream: Http2Stream, direction: int, now: float) -> None:
         """Send the stream's delayed frames that are due at `now`. Passing `NEVER` sends all of them."""
-        queue = stream.lines[direction]
+        queue = stream.delay_queues[direction]
         if queue is not None:
-            for _, data, _ in queue.due(now):
-                self._bytes[direction] -= len(data)
-                self._ways[direction].put(data)
-        if not stream.waits(UPSTREAM) and not stream.waits(DOWNSTREAM):
-            self._holding.pop(stream, None)
-            self._forget(stream)
-        if not self._holding:
-            self._due.clear()
+            for _, data, _ in queue.pop_due(now):
+                self._delayed_bytes[direction] -= len(data)
+                self._directions[direction].enqueue(data)
+        if not stream.has_delayed_frames(UPSTREAM) and not stream.has_delayed_frames(DOWNSTREAM):
+            self._delayed_streams.pop(stream, None)
+            self._retire_if_closed(stream)
+        if not self._delayed_streams:
+            self._deadlines.clear()
 
     @property
-    def held(self) -> int:  # type: ignore[override]
-        return len(self._holding)
+    def delayed_count(self) -> int:  # type: ignore[override]
+        return len(self._delayed_streams)
 
-    def settle(self, now: float, out: list[Command]) -> None:
+    def send_due(self, now: float, out: list[Command]) -> None:
         self._now = now
-        while self._due and self._due[0][0] <= now:
-            _, stream_id, direction = heapq.heappop(self._due)
-            if (stream := self._calls.get(stream_id)) is not None:  # The stream may have closed since.
-                self._let_go(stream, direction, now)
-        self._send(now, out)
+        while self._deadlines and self._deadlines[0][0] <= now:
+            _, stream_id, direction = heapq.heappop(self._deadlines)
+            if (stream := self._streams.get(stream_id)) is not None:  # The stream may have closed since.
+                self._release_due_frames(stream, direction, now)
+        self._emit_output(now, out)
 
-    def next(self) -> float:
-        return self._due[0][0] if self._due else NEVER
+    def next_deadline(self) -> float:
+        return self._deadlines[0][0] if self._deadlines else NEVER
 
-    def full(self, direction: int) -> bool:
-        delayed_bytes = self._bytes[direction]
-        return delayed_bytes > limits.PROXY_BUFFER and (
-            delayed_bytes > limits.PROXY_DELAYED or self._pipes.budget.held > limits.PROXY_DELAYED_TOTAL
+    def is_full(self, direction: int) -> bool:
+        delayed_bytes = self._delayed_bytes[direction]
+        return delayed_bytes > limits.PROXY_BUFFER_BYTES and (
+            delayed_bytes > limits.MAX_DELAYED_BYTES or self._pipes.budget.queued_bytes > limits.MAX_TOTAL_DELAYED_BYTES
         )
 
-    def waits_since(self, *, client_closed: bool) -> float:
+    def waiting_since(self, *, client_closed: bool) -> float:
         waiting = [
-            stream for stream in self._calls.values() if not (stream.heads or (stream.apart and not client_closed))
+            stream
+            for stream in self._streams.values()
+            if not (stream.response_header_blocks or (stream.excluded_from_stats and not client_closed))
         ]
-        return min((stream.began if client_closed else stream.said for stream in waiting), default=NEVER)
+        return min(
+            (stream.started_at if client_closed else stream.request_ended_at for stream in waiting), default=NEVER
+        )
 
-    def drop(self) -> None:
-        for stream in self._holding:
-            for queue in stream.lines:
+    def on_close(self) -> None:
+        for stream in self._delayed_streams:
+            for queue in stream.delay_queues:
                 if queue is not None:
                     queue.flush()
-        self._holding = {}
-        self._due.clear()
-        for stream in list(self._calls.values()):
-            self._over(stream, 0)
+        self._delayed_streams = {}
+        self._deadlines.clear()
+        for stream in list(self._streams.values()):
+            self._retire(stream, 0)
 
     # ---- Output
 
     @property
-    def unfinished(self) -> bool:
-        return self._touched or any(len(state.reader.part) > state.released for state in self._ways)
+    def has_pending_work(self) -> bool:
+        return self._modified or any(len(state.reader.buffer) > state.flushed_bytes for state in self._directions)
 
-    def release(self, direction: int, now: float, out: list[Command]) -> None:
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM:
-            for stream in list(self._holding):
-                self._let_go(stream, direction, NEVER)
-        self._send(now, out)
-        if not self._touched:
-            self._pipes.emit(direction, None, self._unsent(direction), now, out)
+            for stream in list(self._delayed_streams):
+                self._release_due_frames(stream, direction, NEVER)
+        self._emit_output(now, out)
+        if not self._modified:
+            self._pipes.emit(direction, None, self._take_partial_frame(direction), now, out)
 
-    def _unsent(self, direction: int) -> bytes:
+    def _take_partial_frame(self, direction: int) -> bytes:
         """Return the unsent bytes of an incomplete frame, and mark them as relayed."""
-        state = self._ways[direction]
-        buffered = state.reader.part
-        already_sent = state.released
-        state.released = len(buffered)
+        state = self._directions[direction]
+        buffered = state.reader.buffer
+        already_sent = state.flushed_bytes
+        state.flushed_bytes = len(buffered)
         return buffered[already_sent:]
 
-    def _send(self, now: float, out: list[Command]) -> None:
-        for direction, state in enumerate(self._ways):
-            self._pipes.emit(direction, None, state.taken(), now, out)
+    def _emit_output(self, now: float, out: list[Command]) -> None:
+        for direction, state in enumerate(self._directions):
+            self._pipes.emit(direction, None, state.take_output(), now, out)
 
 
-def _delays(action: Touch, direction: int) -> bool:
+def _delays_direction(action: StreamAction, direction: int) -> bool:
     return action.delays and direction in action.directions

@@ -10,173 +10,186 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
-from raftchaos.proxy.pipes import Pipes
-from raftchaos.proxy.spoken import Piece, Spoken, Unreadable
-from raftchaos.proxy.statement_names import name_of
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
+from raftchaos.proxy.pipes import Pipeline
+from raftchaos.proxy.spoken import ProtocolError, RequestFragment, RequestResponseFilter
+from raftchaos.proxy.statement_names import statement_name
 
-_TEXT: Final = 4 * 1024  # Only the start of a statement is read.
-_STATEMENTS: Final = 1_000  # Beyond this number, the oldest one is forgotten.
+_MAX_PARSED_BYTES: Final = 4 * 1024  # Only the start of a statement is read.
+_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the oldest one is forgotten.
 _HEADER_BYTES: Final = 4  # Three bytes of length, and the sequence ID.
 
 # Capability flags
-_TLS = 0x800
-_COMPRESS = 0x20
-_ZSTD = 1 << 26
+_CLIENT_SSL = 0x800
+_CLIENT_COMPRESS = 0x20
+_CLIENT_ZSTD_COMPRESSION_ALGORITHM = 1 << 26
 
 # Commands
-_QUERY = 0x03
-_PREPARE = 0x16
-_EXECUTE = 0x17
-_CLOSE = 0x19
+_COM_QUERY = 0x03
+_COM_STMT_PREPARE = 0x16
+_COM_STMT_EXECUTE = 0x17
+_COM_STMT_CLOSE = 0x19
 
 # The first byte of a response's payload
 _OK: Final = b"\0"
 _ERR: Final = b"\xff"
 
 _ER_LOCK_DEADLOCK: Final = (1213).to_bytes(2, "little")
-_ROLLBACK: Final = b"\x09\0\0\0\x03ROLLBACK"
+_ROLLBACK_PACKET: Final = b"\x09\0\0\0\x03ROLLBACK"
 
 
-class Packet(NamedTuple):
+class ClientPacket(NamedTuple):
     """The start of a packet from the client."""
 
-    number: int
+    sequence_id: int
     """The sequence ID, which is 0 for the first packet of a command."""
-    text: bytes
+    payload: bytes
 
 
 class PacketReader:
     """Splits a client's byte stream into packet fragments."""
 
-    __slots__ = ("left", "part")
+    __slots__ = ("buffer", "remaining_bytes")
 
     def __init__(self) -> None:
-        self.part = b""
-        self.left = 0
+        self.buffer = b""
+        self.remaining_bytes = 0
         """The number of bytes that are missing from the current packet."""
 
-    def feed(self, data: bytes) -> Iterator[Piece]:
-        data = self.part + data
-        self.part = b""
+    def feed(self, data: bytes) -> Iterator[RequestFragment]:
+        data = self.buffer + data
+        self.buffer = b""
         offset = 0
         while offset < len(data):
             start = offset
             packet = None
-            if not self.left:
+            if not self.remaining_bytes:
                 size = _HEADER_BYTES + int.from_bytes(data[offset : offset + 3], "little")
-                parsed_end = offset + min(size, _HEADER_BYTES + _TEXT)
+                parsed_end = offset + min(size, _HEADER_BYTES + _MAX_PARSED_BYTES)
                 if len(data) < parsed_end:
                     break
-                packet = Packet(data[offset + 3], data[offset + _HEADER_BYTES : parsed_end])
-                self.left = size
-            consumed = min(self.left, len(data) - offset)
-            self.left -= consumed
+                packet = ClientPacket(data[offset + 3], data[offset + _HEADER_BYTES : parsed_end])
+                self.remaining_bytes = size
+            consumed = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed
             offset += consumed
-            yield Piece(data[start:offset], packet)
-        self.part = data[offset:]
+            yield RequestFragment(data[start:offset], packet)
+        self.buffer = data[offset:]
 
 
-class MySql(Spoken):
+class MySqlFilter(RequestResponseFilter):
     """Tracks the login, commands and prepared statements of one MySQL connection."""
 
-    __slots__ = ("_greeted", "_instead", "_logs_in", "_packets", "_prepares", "_statements")
+    __slots__ = (
+        "_awaits_login_result",
+        "_handshake_response_seen",
+        "_packet_reader",
+        "_pending_prepare",
+        "_prepared_statements",
+        "_replacement_response",
+    )
 
     protocol: ClassVar[str] = "mysql"
 
-    def __init__(self, pipes: Pipes) -> None:
-        self._packets = PacketReader()
-        super().__init__(pipes, self._packets)
-        self._greeted = False
-        self._logs_in = False
-        self._prepares: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
-        self._statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
-        self._instead: bytes | None = None  # Sent in place of the server's next response.
+    def __init__(self, pipes: Pipeline) -> None:
+        self._packet_reader = PacketReader()
+        super().__init__(pipes, self._packet_reader)
+        self._handshake_response_seen = False
+        self._awaits_login_result = False
+        self._pending_prepare: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
+        self._prepared_statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
+        self._replacement_response: bytes | None = None  # Sent in place of the server's next response.
 
     @property
-    def unfinished(self) -> bool:
-        return super().unfinished or self._instead is not None
+    def has_pending_work(self) -> bool:
+        return super().has_pending_work or self._replacement_response is not None
 
-    def untouched(self, direction: int) -> int:
-        return self._packets.left - 1 if direction == UPSTREAM else 0
+    def skippable_bytes(self, direction: int) -> int:
+        return self._packet_reader.remaining_bytes - 1 if direction == UPSTREAM else 0
 
-    def passed(self, direction: int, count: int) -> None:
-        self._packets.left -= count
+    def on_skipped(self, direction: int, count: int) -> None:
+        self._packet_reader.remaining_bytes -= count
 
-    def overhear(self, direction: int, data: bytes) -> None:
+    def parse_passively(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
-            reader = self._packets
+            reader = self._packet_reader
             size = len(data) - _HEADER_BYTES
             # Most reads are exactly one short COM_QUERY, which does not need the packet reader.
-            is_single_query = size < _TEXT and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"
-            if is_single_query and self._greeted and not (reader.left or reader.part):
-                self.timed.asked(name_of(data[5:], mysql=True))
+            is_single_query = size < _MAX_PARSED_BYTES and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"
+            if is_single_query and self._handshake_response_seen and not (reader.remaining_bytes or reader.buffer):
+                self.command_timer.on_request(statement_name(data[5:], mysql=True))
             else:
-                self.follow_requests(data)
+                self.observe_requests(data)
             return
-        self._logs_in = self._logs_in and data[4:5] != _OK
-        if self.timed.open:
+        self._awaits_login_result = self._awaits_login_result and data[4:5] != _OK
+        if self.command_timer.pending:
             # Rows are not parsed, so a command is timed until the first byte of its response.
-            self.timed.answered(failed=self._instead is not None or data[4:5] == _ERR)
-        if self._prepares is not None:
-            self._prepared(data)
+            self.command_timer.on_response(failed=self._replacement_response is not None or data[4:5] == _ERR)
+        if self._pending_prepare is not None:
+            self._on_prepare_response(data)
 
-    def _prepared(self, data: bytes) -> None:
+    def _on_prepare_response(self, data: bytes) -> None:
         """Remember the statement's ID if the response is COM_STMT_PREPARE_OK, a zero followed by that ID."""
-        sql = self._prepares
-        self._prepares = None
+        sql = self._pending_prepare
+        self._pending_prepare = None
         if sql is not None and len(data) >= 9 and data[4] == 0:
-            self._statements[data[5:9]] = sql
-            if len(self._statements) > _STATEMENTS:
-                del self._statements[next(iter(self._statements))]
+            self._prepared_statements[data[5:9]] = sql
+            if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
+                del self._prepared_statements[next(iter(self._prepared_statements))]
 
-    def take(self, request: Packet) -> None:
-        if not self._greeted:
-            self._greeted = True
-            if unsupported_flags := int.from_bytes(request.text[:4], "little") & (_TLS | _COMPRESS | _ZSTD):
-                raise Unreadable("unread_tls" if unsupported_flags & _TLS else "unread_compressed")
-            self._logs_in = True
-        elif request.number == 0 and request.text[:1] == bytes([_CLOSE]):
-            self._statements.pop(request.text[1:5], None)
-        elif request.number == 0 and request.text[:1] == bytes([_PREPARE]):
-            self._prepares = request.text[1:]
-        elif sql := self._statement(request):
-            self.timed.asked(name_of(sql, mysql=True))
+    def on_request_forwarded(self, request: ClientPacket) -> None:
+        if not self._handshake_response_seen:
+            self._handshake_response_seen = True
+            if unsupported_flags := int.from_bytes(request.payload[:4], "little") & (
+                _CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM
+            ):
+                raise ProtocolError("unread_tls" if unsupported_flags & _CLIENT_SSL else "unread_compressed")
+            self._awaits_login_result = True
+        elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
+            self._prepared_statements.pop(request.payload[1:5], None)
+        elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_PREPARE]):
+            self._pending_prepare = request.payload[1:]
+        elif sql := self._executed_sql(request):
+            self.command_timer.on_request(statement_name(sql, mysql=True))
 
-    def _statement(self, request: Packet) -> bytes:
+    def _executed_sql(self, request: ClientPacket) -> bytes:
         """Return the start of the statement that the packet executes, or b"" if there is none or it is unknown."""
-        if request.number or not self._greeted or not request.text:
+        if request.sequence_id or not self._handshake_response_seen or not request.payload:
             return b""
-        if request.text[0] == _EXECUTE:
-            return self._statements.get(request.text[1:5], b"")
-        return request.text[1:] if request.text[0] == _QUERY else b""
+        if request.payload[0] == _COM_STMT_EXECUTE:
+            return self._prepared_statements.get(request.payload[1:5], b"")
+        return request.payload[1:] if request.payload[0] == _COM_QUERY else b""
 
-    def exchange(self, request: Packet, now: float, out: list[Command]) -> bytes | None:
-        sql = self._statement(request)
+    def intercept_request(self, request: ClientPacket, now: float, out: list[Command]) -> bytes | None:
+        sql = self._executed_sql(request)
         statement = sql.decode(errors="replace")
-        if request.text[:1] == bytes([_QUERY]) and sql and (replacement_sql := self.amended(statement)) is not None:
-            self.take(request)
-            return (1 + len(replacement_sql)).to_bytes(3, "little") + bytes([0, _QUERY]) + bytes(replacement_sql)
-        if not sql or (error := self.refused(statement)) is None:
+        if (
+            request.payload[:1] == bytes([_COM_QUERY])
+            and sql
+            and (replacement_sql := self.injected_state(statement)) is not None
+        ):
+            self.on_request_forwarded(request)
+            return (1 + len(replacement_sql)).to_bytes(3, "little") + bytes([0, _COM_QUERY]) + bytes(replacement_sql)
+        if not sql or (error := self.injected_error(statement)) is None:
             return None
-        self.timed.asked(name_of(sql, mysql=True))
+        self.command_timer.on_request(statement_name(sql, mysql=True))
         if error[5:7] == _ER_LOCK_DEADLOCK:
             # A deadlock rolls back the transaction, so the server has to do that as well.
-            self._instead = error
-            return _ROLLBACK
-        self.timed.answered(failed=True)
+            self._replacement_response = error
+            return _ROLLBACK_PACKET
+        self.command_timer.on_response(failed=True)
         self.pipes.emit(DOWNSTREAM, None, error, now, out)
         return b""
 
-    def say(self, data: bytes, now: float, out: list[Command]) -> None:
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
         # A login is rejected only after the server has accepted it, since servers block hosts that abort too many.
-        if self._logs_in and data[4:5] == _OK and (error := self.refused("")) is not None:
-            self._instead = error[:3] + data[3:4] + error[4:]  # Keep the server's sequence ID.
-            self.ending = Ending.CLOSE
-        self.overhear(DOWNSTREAM, data)
-        replacement = self._instead
-        self._instead = None
-        self.pass_on(DOWNSTREAM, data if replacement is None else replacement, now, out, length=len(data))
+        if self._awaits_login_result and data[4:5] == _OK and (error := self.injected_error("")) is not None:
+            self._replacement_response = error[:3] + data[3:4] + error[4:]  # Keep the server's sequence ID.
+            self.close_mode = CloseMode.CLOSE
+        self.parse_passively(DOWNSTREAM, data)
+        replacement = self._replacement_response
+        self._replacement_response = None
+        self.forward(DOWNSTREAM, data if replacement is None else replacement, now, out, length=len(data))
 
 
 def error_packet(error_code: int, sql_state: str, message: str) -> bytes:

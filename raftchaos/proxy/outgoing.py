@@ -11,43 +11,43 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.identity.tls_listener import readable
-from raftchaos.proxy.server_name import Hello, hello_in
-from raftchaos.proxy.sides import RESET
+from raftchaos.identity.tls_listener import wait_readable
+from raftchaos.proxy.server_name import ClientHello, parse_client_hello
+from raftchaos.proxy.sides import LINGER_RESET
 
-_PATIENCE: Final = 1.0  # After this time, the client is assumed to send no server name.
-_PAUSE: Final = 0.01  # Applies to a ClientHello that arrives in several parts.
-_READ: Final = 64 * 1024
+_CLIENT_HELLO_TIMEOUT_SECONDS: Final = 1.0  # After this time, the client is assumed to send no server name.
+_PEEK_INTERVAL_SECONDS: Final = 0.01  # Applies to a ClientHello that arrives in several parts.
+_READ_BYTES: Final = 64 * 1024
 
-Onward = Callable[[], Awaitable[socket.socket]]
+UpstreamConnector = Callable[[], Awaitable[socket.socket]]
 """Connects to the upstream server, or raises OSError."""
 
 
-async def greeting_of(client: socket.socket) -> Hello:
+async def peek_client_hello(client: socket.socket) -> ClientHello:
     """Return the client's ClientHello without consuming any data. The result is empty if it sends none."""
     with contextlib.suppress(OSError, TimeoutError):
-        async with asyncio.timeout(_PATIENCE):
-            await readable(client)
-            while data := client.recv(_READ, socket.MSG_PEEK):
-                if (hello := hello_in(data)) is not None:
+        async with asyncio.timeout(_CLIENT_HELLO_TIMEOUT_SECONDS):
+            await wait_readable(client)
+            while data := client.recv(_READ_BYTES, socket.MSG_PEEK):
+                if (hello := parse_client_hello(data)) is not None:
                     return hello
                 # The socket stays readable, so no event announces more data.
-                await asyncio.sleep(_PAUSE)
-    return Hello()
+                await asyncio.sleep(_PEEK_INTERVAL_SECONDS)
+    return ClientHello()
 
 
-class Unread:
+class PassthroughRelay:
     """Relays connections without inspecting them. They outlive the proxy that accepted them."""
 
     def __init__(self) -> None:
         self._relays: set[asyncio.Task[None]] = set()
 
-    def relay(self, client: socket.socket, connect_upstream: Onward) -> asyncio.Task[None] | None:
+    def relay(self, client: socket.socket, connect_upstream: UpstreamConnector) -> asyncio.Task[None] | None:
         """Take ownership of the socket, and return the task that relays it.
 
         If the connection limit has been reached, close the socket and return None.
         """
-        if len(self._relays) >= limits.PROXY_CONNECTIONS:
+        if len(self._relays) >= limits.MAX_PROXY_CONNECTIONS:
             client.close()
             return None
         task = asyncio.get_running_loop().create_task(_relay(client, connect_upstream))
@@ -61,7 +61,7 @@ class Unread:
             task.cancel()
 
 
-async def _relay(client: socket.socket, connect_upstream: Onward) -> None:
+async def _relay(client: socket.socket, connect_upstream: UpstreamConnector) -> None:
     with contextlib.ExitStack() as stack:
         sockets = [stack.enter_context(client)]
         try:
@@ -71,14 +71,14 @@ async def _relay(client: socket.socket, connect_upstream: Onward) -> None:
                 task_group.create_task(_copy(*reversed(sockets)))
         except* OSError:  # Reset both sockets, so that each end learns of the failure.
             for sock in sockets:
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
 
 
 async def _copy(source: socket.socket, sink: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sink.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    while data := await loop.sock_recv(source, _READ):
+    while data := await loop.sock_recv(source, _READ_BYTES):
         await loop.sock_sendall(sink, data)
         # Neither call yields while its socket is ready, which would starve other tasks.
         await asyncio.sleep(0)

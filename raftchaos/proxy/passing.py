@@ -19,16 +19,16 @@ from typing import Final, Protocol
 from raftchaos.proxy import shaping
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.heads import whole_request, whole_response
-from raftchaos.proxy.shaping import SMALL, Shaping
-from raftchaos.proxy.stats import Stats
-from raftchaos.proxy.turns import Turns
+from raftchaos.proxy.heads import match_complete_request, match_complete_response
+from raftchaos.proxy.shaping import MAX_FAST_PATH_BYTES, DelayFastPath
+from raftchaos.proxy.stats import ProxyCounters
+from raftchaos.proxy.turns import OpaqueExchangeTimer
 
 log = logging.getLogger("raftchaos.proxy")
-MANY: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
+MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
 
 
-class Owner(shaping.Owner, Protocol):
+class FastPathOwner(shaping.DelayPathOwner, Protocol):
     """The interface that `FastPath` needs from its connection."""
 
     def abort(self) -> None:
@@ -36,128 +36,132 @@ class Owner(shaping.Owner, Protocol):
         ...
 
 
-class Passed:
+class ExchangeBatch:
     """The forwarded but unparsed pairs of reads from all connections of the process."""
 
     __slots__ = ("pairs",)
 
     def __init__(self) -> None:
-        self.pairs: list[tuple[Passing, bytes, float, bytes, float]] = []
+        self.pairs: list[tuple[FastPath, bytes, float, bytes, float]] = []
         """The pairs in order of arrival: the fast path, the request and its time, and the response and its time."""
 
-    def look(self) -> None:
+    def flush(self) -> None:
         """Count the simple exchanges, and replay the other pairs to their engines."""
         pairs = self.pairs[:]
         self.pairs.clear()
         for fast_path, request, requested_at, response, responded_at in pairs:
-            if fast_path.rests and (line := whole_request(request)) and (status := whole_response(response)):
-                fast_path.count += 1
+            if (
+                fast_path.is_idle
+                and (line := match_complete_request(request))
+                and (status := match_complete_response(response))
+            ):
+                fast_path.skipped_exchanges += 1
                 stats = fast_path.stats
                 stats.requests += 1
                 stats.bytes_up += len(request)
                 stats.bytes_down += len(response)
-                stats.counts.answered(line, status, responded_at - requested_at)
+                stats.current_second.record_request_line(line, status, responded_at - requested_at)
             else:
-                fast_path.tell((UPSTREAM, request, requested_at), (DOWNSTREAM, response, responded_at))
+                fast_path.replay((UPSTREAM, request, requested_at), (DOWNSTREAM, response, responded_at))
 
 
-class Passing:
+class FastPath:
     """The fast path of one connection while it has no faults."""
 
     __slots__ = (
-        "_began",
+        "_batch",
         "_engine",
+        "_opaque_tracker",
         "_owner",
-        "_passed",
-        "_request",
-        "_turns",
-        "count",
-        "plain",
-        "rests",
-        "shaping",
+        "_pending_request",
+        "_requested_at",
+        "delay_path",
+        "is_idle",
+        "is_opaque",
+        "skipped_exchanges",
         "stats",
     )
 
-    def __init__(self, owner: Owner, engine: Engine, stats: Stats, batch: Passed) -> None:
+    def __init__(self, owner: FastPathOwner, engine: Engine, stats: ProxyCounters, batch: ExchangeBatch) -> None:
         self._owner = owner
         self._engine = engine
-        self._passed = batch
-        self._request: bytes | None = None  # It was forwarded, and its response has not arrived.
-        self._began = 0.0
-        self._turns: Turns | None = None
+        self._batch = batch
+        self._pending_request: bytes | None = None  # It was forwarded, and its response has not arrived.
+        self._requested_at = 0.0
+        self._opaque_tracker: OpaqueExchangeTimer | None = None
         self.stats = stats
-        self.shaping = Shaping(owner, engine, stats)
+        self.delay_path = DelayFastPath(owner, engine, stats)
         """The fast path that takes over while faults only delay data."""
-        self.count = 0
+        self.skipped_exchanges = 0
         """The number of completed exchanges that the engine has not been informed of."""
-        self.rests = False
+        self.is_idle = False
         """Whether the engine is between exchanges, so that the client's next byte starts a request."""
-        self.plain = False
+        self.is_opaque = False
         """Whether the bytes of the connection are no longer parsed."""
 
-    def request(self, data: bytes, now: float) -> bool:
+    def try_request(self, data: bytes, now: float) -> bool:
         """Note data from the client and return True to have it forwarded, or False if the engine must see it."""
-        if len(data) >= SMALL:
+        if len(data) >= MAX_FAST_PATH_BYTES:
             return False
-        if self.rests and self._request is None:
-            self._request = data
-            self._began = now
+        if self.is_idle and self._pending_request is None:
+            self._pending_request = data
+            self._requested_at = now
             return True
-        if self.plain:
+        if self.is_opaque:
             self.stats.bytes_up += len(data)
-            if self._turns is not None:
-                self._turns.asks(data, now)
-        return self.plain
+            if self._opaque_tracker is not None:
+                self._opaque_tracker.on_client_data(data, now)
+        return self.is_opaque
 
-    def response(self, data: bytes, now: float) -> bool:
+    def try_response(self, data: bytes, now: float) -> bool:
         """Note data from the service and return True to have it forwarded, or False if the engine must see it."""
-        if len(data) >= SMALL:
+        if len(data) >= MAX_FAST_PATH_BYTES:
             return False
-        request = self._request
+        request = self._pending_request
         if request is not None:
-            self._request = None
-            pairs = self._passed.pairs
-            pairs.append((self, request, self._began, data, now))
-            if len(pairs) >= MANY:
-                self._passed.look()
+            self._pending_request = None
+            pairs = self._batch.pairs
+            pairs.append((self, request, self._requested_at, data, now))
+            if len(pairs) >= MAX_BATCH_PAIRS:
+                self._batch.flush()
             return True
-        if self.plain:
+        if self.is_opaque:
             self.stats.bytes_down += len(data)
-            if self._turns is not None:
-                self._turns.answers(data, now)
-        return self.plain
+            if self._opaque_tracker is not None:
+                self._opaque_tracker.on_server_data(data, now)
+        return self.is_opaque
 
     def catch_up(self) -> None:
         """Replay all noted data to the engine, and disable the fast path until the next `refresh`."""
-        if self._passed.pairs:
-            self._passed.look()
-        if self._request is not None:
-            request = self._request
-            self._request = None
-            self.tell((UPSTREAM, request, self._began))
-        elif self.count:
-            self.tell()
-        elif self.shaping.shapes is not None:
-            self.shaping.hand_over()
-        self.rests = False
-        self.plain = False
+        if self._batch.pairs:
+            self._batch.flush()
+        if self._pending_request is not None:
+            request = self._pending_request
+            self._pending_request = None
+            self.replay((UPSTREAM, request, self._requested_at))
+        elif self.skipped_exchanges:
+            self.replay()
+        elif self.delay_path.shapers is not None:
+            self.delay_path.hand_over()
+        self.is_idle = False
+        self.is_opaque = False
 
-    def settle(self) -> None:
+    def refresh(self) -> None:
         """Ask the engine, which must be up to date, whether the next data may take the fast path."""
-        self.rests, self.plain, self._turns = self._engine.rests()
+        self.is_idle, self.is_opaque, self._opaque_tracker = self._engine.fast_path_state()
 
-    def tell(self, *reads: tuple[int, bytes, float]) -> None:
+    def replay(self, *reads: tuple[int, bytes, float]) -> None:
         """Show already forwarded reads to the engine. Each is a direction, the data and its arrival time."""
-        self._engine.skip(self.count)
-        self.count = 0
+        self._engine.skip_exchanges(self.skipped_exchanges)
+        self.skipped_exchanges = 0
         try:
             for direction, data, at in reads:
                 if direction == UPSTREAM:
                     self.stats.bytes_up += len(data)
                 else:
                     self.stats.bytes_down += len(data)
-                self._owner.run(self._engine.relayed(direction, data, at))
-            self.settle()
+                self._owner.execute(self._engine.replay_forwarded(direction, data, at))
+            self.refresh()
         except Exception:  # A bug on one connection must not stop the rest of the batch.
             log.exception("a connection could not be followed")
             self._owner.abort()

@@ -9,49 +9,49 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.spoken import Piece, Unreadable
+from raftchaos.proxy.spoken import ProtocolError, RequestFragment
 
-_TEXT: Final = 4 * 1024
+_MAX_PARSED_BYTES: Final = 4 * 1024
 """The number of bytes that are read of a message, which covers the start of its statement."""
-_LONGEST: Final = 1 << 30
-_ERROR: Final = 64 * 1024
-_ASKS: Final = b"BCDEFHPQSXcdfp"
-_READ: Final = (b"", b"Q", b"P", b"B")  # The untyped first messages, Query, Parse and Bind
+_MAX_MESSAGE_BYTES: Final = 1 << 30
+_MAX_BUFFERED_ERROR_BYTES: Final = 64 * 1024
+_FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
+_TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # The untyped first messages, Query, Parse and Bind
 _ERROR_RESPONSE_TYPE: Final = ord("E")
 _LENGTH_BYTES: Final = 4
 _HEADER_BYTES: Final = 5  # The type and the length, which includes itself but not the type.
-_SAYS: Final = b"123ACDEGHIKNRSTVWZcdnstv"
-READY: Final = b"Z\0\0\0\5"
+_BACKEND_TYPES: Final = b"123ACDEGHIKNRSTVWZcdnstv"
+READY_FOR_QUERY_HEADER: Final = b"Z\0\0\0\5"
 """A ReadyForQuery message without its last byte, the transaction status."""
 
 
-class Message(NamedTuple):
+class FrontendMessage(NamedTuple):
     """The start of a message from the client."""
 
     kind: bytes
     """The type byte, or b"" for the messages that open a connection, which have none."""
-    text: bytes
+    body: bytes
     """The start of the body. It may be empty for types whose body is not needed."""
 
 
-class AskedReader:
+class FrontendReader:
     """Splits a client's byte stream into message fragments."""
 
-    __slots__ = ("_starts", "left", "part")
+    __slots__ = ("_awaits_startup", "buffer", "remaining_bytes")
 
     def __init__(self) -> None:
-        self._starts = True
-        self.part = b""
+        self._awaits_startup = True
+        self.buffer = b""
         """The incomplete start of a message."""
-        self.left = 0
+        self.remaining_bytes = 0
         """The number of bytes that are missing from the current message."""
 
-    def skim(self, data: bytes) -> list[tuple[bytes, bytes]] | None:
+    def read_complete_messages(self, data: bytes) -> list[tuple[bytes, bytes]] | None:
         """Return the type and body of each relevant message, or None unless `data` is a series of complete messages.
 
         This shortcut is three times as fast as `feed`.
         """
-        if self._starts or self.left or self.part:
+        if self._awaits_startup or self.remaining_bytes or self.buffer:
             return None
         offset = 0
         size = len(data)
@@ -60,41 +60,41 @@ class AskedReader:
             body_start = offset + _HEADER_BYTES
             end = offset + 1 + int.from_bytes(data[offset + 1 : body_start], "big")
             if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData do not affect the filter.
-                body_end = end if end - offset < _TEXT else offset + _TEXT
+                body_end = end if end - offset < _MAX_PARSED_BYTES else offset + _MAX_PARSED_BYTES
                 messages.append((data[offset : offset + 1], data[body_start:body_end]))
             offset = end
         return messages if offset == size else None
 
-    def feed(self, data: bytes) -> Iterator[Piece]:
+    def feed(self, data: bytes) -> Iterator[RequestFragment]:
         """Yield the fragments of `data`, or raise `ProtocolError` if it is malformed."""
-        data = self.part + data
-        self.part = b""
+        data = self.buffer + data
+        self.buffer = b""
         offset = 0
         while offset < len(data):
             start = offset
             message = None
-            if not self.left:
-                header_size = _LENGTH_BYTES if self._starts else _HEADER_BYTES
-                kind = b"" if self._starts else data[offset : offset + 1]
+            if not self.remaining_bytes:
+                header_size = _LENGTH_BYTES if self._awaits_startup else _HEADER_BYTES
+                kind = b"" if self._awaits_startup else data[offset : offset + 1]
                 size = 0
                 if len(data) >= offset + header_size:
-                    size = len(kind) + _length(data, offset + len(kind))
-                if kind not in _ASKS:
-                    raise Unreadable
-                needed = min(size, header_size + _TEXT) if kind in _READ else header_size
+                    size = len(kind) + _read_length(data, offset + len(kind))
+                if kind not in _FRONTEND_TYPES:
+                    raise ProtocolError
+                needed = min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
                 if not size or len(data) < offset + needed:
                     break
-                message = Message(kind, data[offset + header_size : offset + needed])
-                self._starts = self._starts and not is_start(message)
-                self.left = size
-            consumed = min(self.left, len(data) - offset)
-            self.left -= consumed
+                message = FrontendMessage(kind, data[offset + header_size : offset + needed])
+                self._awaits_startup = self._awaits_startup and not is_startup_message(message)
+                self.remaining_bytes = size
+            consumed = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed
             offset += consumed
-            yield Piece(data[start:offset], message)
-        self.part = data[offset:]
+            yield RequestFragment(data[start:offset], message)
+        self.buffer = data[offset:]
 
 
-class SaidPiece(NamedTuple):
+class BackendFragment(NamedTuple):
     """Consecutive bytes from the server."""
 
     data: bytes
@@ -102,88 +102,88 @@ class SaidPiece(NamedTuple):
     """Whether the bytes are exactly one ErrorResponse. Other fragments contain none, unless it is oversized."""
 
 
-class SaidReader:
+class BackendReader:
     """Splits a server's byte stream into complete errors and everything else, which is not buffered."""
 
-    __slots__ = ("_left", "part")
+    __slots__ = ("_remaining_bytes", "buffer")
 
     def __init__(self) -> None:
-        self._left = 0
-        self.part = b""
+        self._remaining_bytes = 0
+        self.buffer = b""
         """An incomplete message header or ErrorResponse."""
 
     @property
-    def rests(self) -> bool:
+    def at_message_boundary(self) -> bool:
         """Whether the next byte starts a message."""
-        return not (self._left or self.part)
+        return not (self._remaining_bytes or self.buffer)
 
-    def feed(self, data: bytes) -> Iterator[SaidPiece]:
+    def feed(self, data: bytes) -> Iterator[BackendFragment]:
         """Yield the fragments of `data`, or raise `ProtocolError` if it is malformed."""
-        data = self.part + data
-        self.part = b""
+        data = self.buffer + data
+        self.buffer = b""
         start = offset = 0
         while offset < len(data):
             is_error = False
-            if not self._left:
-                if data[offset] not in _SAYS:
-                    raise Unreadable
-                size = 1 + _length(data, offset + 1) if len(data) >= offset + _HEADER_BYTES else 0
-                is_error = data[offset] == _ERROR_RESPONSE_TYPE and size <= _ERROR
+            if not self._remaining_bytes:
+                if data[offset] not in _BACKEND_TYPES:
+                    raise ProtocolError
+                size = 1 + _read_length(data, offset + 1) if len(data) >= offset + _HEADER_BYTES else 0
+                is_error = data[offset] == _ERROR_RESPONSE_TYPE and size <= _MAX_BUFFERED_ERROR_BYTES
                 if not size or (is_error and len(data) < offset + size):
                     break
-                self._left = size
+                self._remaining_bytes = size
             if is_error and offset > start:
-                yield SaidPiece(data[start:offset], False)
+                yield BackendFragment(data[start:offset], False)
                 start = offset
-            consumed = min(self._left, len(data) - offset)
-            self._left -= consumed
+            consumed = min(self._remaining_bytes, len(data) - offset)
+            self._remaining_bytes -= consumed
             offset += consumed
             if is_error:
-                yield SaidPiece(data[start:offset], True)
+                yield BackendFragment(data[start:offset], True)
                 start = offset
         if offset > start:
-            yield SaidPiece(data[start:offset], False)
-        self.part = data[offset:]
+            yield BackendFragment(data[start:offset], False)
+        self.buffer = data[offset:]
 
 
-def _length(data: bytes, offset: int) -> int:
+def _read_length(data: bytes, offset: int) -> int:
     length = int.from_bytes(data[offset : offset + _LENGTH_BYTES], "big")
-    if not _LENGTH_BYTES <= length <= _LONGEST:
-        raise Unreadable
+    if not _LENGTH_BYTES <= length <= _MAX_MESSAGE_BYTES:
+        raise ProtocolError
     return length
 
 
-def is_start(message: Message) -> bool:
+def is_startup_message(message: FrontendMessage) -> bool:
     """Return whether this is a StartupMessage, as opposed to a request for encryption that may precede it."""
-    return message.kind == b"" and message.text[:2] == b"\0\3"
+    return message.kind == b"" and message.body[:2] == b"\0\3"
 
 
-def error(severity: str, code: str, message: str) -> bytes:
+def encode_error_response(severity: str, code: str, message: str) -> bytes:
     """Return an ErrorResponse with the SQLSTATE `code`."""
     return _encode_message(b"E", f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
 
 
-def status(name: bytes, value: bytes) -> bytes:
+def encode_parameter_status(name: bytes, value: bytes) -> bytes:
     """Return a ParameterStatus message."""
     return _encode_message(b"S", name + b"\0" + value + b"\0")
 
 
-def parse(parameter_types: bytes, sql: bytes) -> bytes:
+def encode_parse(parameter_types: bytes, sql: bytes) -> bytes:
     """Return a Parse message for the unnamed statement. `parameter_types` must already be encoded."""
     return _encode_message(b"P", b"\0" + sql + b"\0" + parameter_types)
 
 
-def is_whole(message: Message) -> bool:
+def has_complete_body(message: FrontendMessage) -> bool:
     """Return whether the message is short enough that the reader has kept its entire body."""
-    return len(message.text) < _TEXT
+    return len(message.body) < _MAX_PARSED_BYTES
 
 
-def query(sql: bytes) -> bytes:
+def encode_query(sql: bytes) -> bytes:
     """Return a Query message."""
     return _encode_message(b"Q", sql + b"\0")
 
 
-def bind(portal: bytes, statement: bytes) -> bytes:
+def encode_bind(portal: bytes, statement: bytes) -> bytes:
     """Return a Bind message for a prepared statement without parameters."""
     zero_counts = bytes(6)  # No parameter formats, no parameters and no result formats
     return _encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)

@@ -10,51 +10,51 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from raftchaos.model.pod_probes import GRPC, PodProbe
+from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.proxy import http2
-from raftchaos.proxy.heads import HEAD_END, NotHttp, parse_request
+from raftchaos.proxy.heads import HEAD_END, HttpParseError, parse_request
 
-SILENT: Final = 1.0
+SILENCE_TIMEOUT_SECONDS: Final = 1.0
 """The time after which a silent connection counts as a client's. The kubelet sends its request at once."""
 
 
-class FirstWords:
+class KubeletDetector:
     """Inspects the first bytes of one connection until it is clear whether they are a kubelet probe."""
 
-    __slots__ = ("_probes", "_way")
+    __slots__ = ("_http2_stream", "_probes")
 
-    def __init__(self, probes: Sequence[PodProbe]) -> None:
+    def __init__(self, probes: Sequence[KubeletProbe]) -> None:
         self._probes = [(unquote_to_bytes(probe.path), probe.agent.encode()) for probe in probes if probe.path]
-        self._way: http2.Way | None = None  # This is set if the client speaks HTTP/2.
+        self._http2_stream: http2.DirectionState | None = None  # This is set if the client speaks HTTP/2.
 
-    def of_kubelet(self, data: bytes) -> bool | None:
+    def is_kubelet(self, data: bytes) -> bool | None:
         """Return whether the client's next bytes are a kubelet probe, or None if more data is needed."""
-        if self._way is None and http2.PREFACE.startswith(data[: len(http2.PREFACE)]):
-            self._way = http2.Way(http2.PREFACE)
-        if self._way is not None:
-            return self._calls(self._way, data)
+        if self._http2_stream is None and http2.PREFACE.startswith(data[: len(http2.PREFACE)]):
+            self._http2_stream = http2.DirectionState(http2.PREFACE)
+        if self._http2_stream is not None:
+            return self._is_grpc_probe(self._http2_stream, data)
         try:
             head = parse_request(data[: head_end.end()]) if (head_end := HEAD_END.search(data)) else None
-        except NotHttp:
+        except HttpParseError:
             return False
         if head is None:
             return False
         user_agents = [value for name, value in head.headers if name.lower() == b"user-agent"]
-        return self._asked(head.target, *user_agents)
+        return self._matches_probe(head.target, *user_agents)
 
-    def _calls(self, stream: http2.Way, data: bytes) -> bool | None:
-        if GRPC.encode() not in dict(self._probes):
+    def _is_grpc_probe(self, stream: http2.DirectionState, data: bytes) -> bool | None:
+        if GRPC_HEALTH_PATH.encode() not in dict(self._probes):
             return False
         try:
             for frame in stream.reader.feed(data):
                 if frame.kind == http2.HEADERS:
-                    fields = dict(stream.blocks.fields(frame.payload))
-                    return self._asked(fields.get(b":path", b""), fields.get(b"user-agent", b""))
-        except http2.NotHttp2:
+                    fields = dict(stream.decoder.decode(frame.payload))
+                    return self._matches_probe(fields.get(b":path", b""), fields.get(b"user-agent", b""))
+        except http2.Http2ParseError:
             return False
         return None
 
-    def _asked(self, target: bytes, user_agent: bytes = b"", *_: bytes) -> bool:
+    def _matches_probe(self, target: bytes, user_agent: bytes = b"", *_: bytes) -> bool:
         return any(
             path == unquote_to_bytes(target) and user_agent.startswith(agent_prefix)
             for path, agent_prefix in self._probes

@@ -21,25 +21,25 @@ from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.clock import Backoff, Clock
 from raftchaos.core.interfaces import HasFileno
-from raftchaos.core.measures.traffic import Traffic
+from raftchaos.core.measures.traffic import TrafficTotals
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Deal, Seen
+from raftchaos.core.tickets import Assignment, TrialReport
 from raftchaos.errors import ProxyUnavailable, RaftchaosError
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.proxy.child import Child
+from raftchaos.proxy.child import ProxyProcessHandle
 from raftchaos.proxy.client import ProxyClient
-from raftchaos.proxy.effects import Effects, merged
+from raftchaos.proxy.effects import Effects, merge_effects
 from raftchaos.subprocesses.shielded import shielded
 
-_CONTROL_START: Final = 30.0  # This is long enough even for an overloaded machine.
-_CONTROL_BACKOFF: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
+_START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
+_MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
 
 T = TypeVar("T")
 
 log = logging.getLogger("raftchaos.proxy")
 
 
-class ProxyProcess:
+class ProxySupervisor:
     """Implements `raftchaos.core.interfaces.ProxyControl` with a real proxy process.
 
     The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
@@ -56,31 +56,31 @@ class ProxyProcess:
         arguments: Sequence[str] = (),
         on_ready: Callable[[bool], None] = lambda ready: None,
     ) -> None:
-        self._path = socket_path
+        self._socket_path = socket_path
         self._clock = clock
         self._log_path = log_path
         self._arguments = tuple(arguments)
         self._on_ready = on_ready
-        self._child: Child | None = None
+        self._child: ProxyProcessHandle | None = None
         self._client: ProxyClient | None = None
         self._proxies: dict[str, tuple[ProxySpec, HasFileno]] = {}
-        self._wanted: dict[str, FaultSpec] = {}
-        self._seen: dict[str, Effects] = {}  # The running process reported these at its last ping.
-        self._before: dict[str, Effects] = {}
-        self._inherited: dict[str, HasFileno] = {}  # These come from a process of another release.
+        self._desired_faults: dict[str, FaultSpec] = {}
+        self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
+        self._lost_process_effects: dict[str, Effects] = {}
+        self._inherited_sockets: dict[str, HasFileno] = {}  # These come from a process of another release.
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
-        self._lease_news = asyncio.Event()
-        self._injecting = 0
-        self._bringing_up = asyncio.Lock()
+        self._lease_changed = asyncio.Event()
+        self._injections_in_flight = 0
+        self._start_lock = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
-        self._asked: dict[str, asyncio.Future[Any]] = {}
-        self._ending: dict[str, None] = {}  # This ordered set has the keys whose revert was not sent yet.
-        self._ended: dict[str, Effects] = {}  # These are kept until `forget` is called.
-        self._end_turn = asyncio.Lock()
-        self._cells: deque[bytes] = deque(maxlen=limits.CELLS_WAITING)
-        self.cells_dropped = 0
+        self._calls_in_flight: dict[str, asyncio.Future[Any]] = {}
+        self._pending_reverts: dict[str, None] = {}  # This ordered set has the keys whose revert was not sent yet.
+        self._reverted_effects: dict[str, Effects] = {}  # These are kept until `forget` is called.
+        self._revert_lock = asyncio.Lock()
+        self._buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
+        self.dropped_buckets = 0
         """The number of traffic buckets that were dropped because they were not fetched in time."""
-        self.traffic = Traffic()
+        self.traffic = TrafficTotals()
         """The traffic totals of the process at its last ping.
 
         The totals of a lost process remain until its successor reports, because a counter that fell to 0 and came back
@@ -99,7 +99,7 @@ class ProxyProcess:
             ProxyUnavailable: The process does not respond.
         """
         if not await self._adopt():
-            await self._bring_up()
+            await self._start_process()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def stop(self, *, shutdown: bool = True) -> None:
@@ -117,7 +117,7 @@ class ProxyProcess:
         finally:
             self._set_client(None)
             if child is not None and shutdown:
-                await child.end(limits.CONTROL_CALL)
+                await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
         if child is not None and not shutdown:
             child.detach()
         self._child = None
@@ -130,7 +130,7 @@ class ProxyProcess:
     @property
     def socket_path(self) -> str:
         """The path of the control socket."""
-        return str(self._path)
+        return str(self._socket_path)
 
     @property
     def pid(self) -> int | None:
@@ -140,64 +140,64 @@ class ProxyProcess:
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._supervise())
-            group.create_task(self._send_leases())
+            group.create_task(self._forward_lease_changes())
 
     async def _supervise(self) -> None:
-        backoff = Backoff(limits.CONTROL_RETRY, _CONTROL_BACKOFF)
+        backoff = Backoff(limits.CONTROL_RETRY_DELAY, _MAX_RESTART_BACKOFF_SECONDS)
         while True:
             if self._client is not None:
-                reason = await self._watch()
+                reason = await self._wait_for_failure()
                 log.warning("the proxy process is gone, another is started: %s", reason)
                 backoff.reset()
-            await self._lose()
+            await self._discard_process()
             try:
-                await self._bring_up()
+                await self._start_process()
                 self.restarts += 1
             except RaftchaosError as error:
                 log.error("the proxy process could not be started again: %s", error)
                 await asyncio.sleep(backoff.next())
 
-    async def _watch(self) -> str:
+    async def _wait_for_failure(self) -> str:
         """Ping the process until it exits or hangs, and return the reason."""
         child = self._child
         assert child is not None
-        cpu_ticks = child.used()
+        cpu_ticks = child.cpu_ticks()
         answered_at = self._clock.boot()
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(limits.CONTROL_PING):
-                    await child.ended()
+                async with asyncio.timeout(limits.CONTROL_PING_INTERVAL):
+                    await child.wait()
                 return "it has ended"
             try:
                 if self._client is None or self._client.is_closed:  # A call has timed out.
-                    self._client = await self._connected()
-                if self._wanted or self._seen:
-                    self._seen = await self._client.effects()
-                telemetry = await self._client.cells()
-                self._keep_cells(telemetry.cells, telemetry.dropped)
-                self.traffic = Traffic.unpacked(telemetry.traffic)
+                    self._client = await self._connect()
+                if self._desired_faults or self._current_effects:
+                    self._current_effects = await self._client.effects()
+                telemetry = await self._client.telemetry()
+                self._store_buckets(telemetry.cells, telemetry.dropped)
+                self.traffic = TrafficTotals.from_builtins(telemetry.traffic)
                 for level, text in telemetry.said:
                     log.log(level, "%s", text, extra={"component": "proxy"})
-                cpu_ticks = child.used()
+                cpu_ticks = child.cpu_ticks()
                 answered_at = self._clock.boot()
             except RaftchaosError as error:
                 silent_seconds = self._clock.boot() - answered_at
-                if child.alive and (child.hangs(cpu_ticks) or silent_seconds > limits.CONTROL_BUSY):
+                if child.is_alive and (child.is_hung(cpu_ticks) or silent_seconds > limits.CONTROL_BUSY_TIMEOUT):
                     return str(error)
                 log.warning("the proxy process is busy: it has not responded for %.0f s", silent_seconds)
 
-    async def _lose(self) -> None:
+    async def _discard_process(self) -> None:
         """Save the effects of a lost process, and kill it if it is still running."""
         self._set_client(None)
-        for key, effect in self._seen.items():
-            self._before[key] = merged([self._before.pop(key, {}), effect])
-        while len(self._before) > limits.PROXY_EFFECTS:
-            del self._before[next(iter(self._before))]
-        self._seen = {}
+        for key, effect in self._current_effects.items():
+            self._lost_process_effects[key] = merge_effects([self._lost_process_effects.pop(key, {}), effect])
+        while len(self._lost_process_effects) > limits.MAX_RETAINED_EFFECTS:
+            del self._lost_process_effects[next(iter(self._lost_process_effects))]
+        self._current_effects = {}
         if self._child is not None:
             child = self._child
             self._child = None
-            await child.end(0.0)
+            await child.wait_or_kill(0.0)
 
     async def _adopt(self) -> bool:
         """Take over a running proxy process, and return whether that succeeded.
@@ -205,65 +205,65 @@ class ProxyProcess:
         A process of another release is shut down instead, after its listening sockets have been taken.
         """
         try:
-            client = await ProxyClient.connect(self._path)
+            client = await ProxyClient.connect(self._socket_path)
             hello = await client.hello()
-            self._child = Child(hello.pid, None)
+            self._child = ProxyProcessHandle(hello.pid, None)
         except (ProxyUnavailable, ProcessLookupError):
             return False
         if hello.version != VERSION:
             log.info("the proxy process %d is of release %s and is being replaced", self._child.pid, hello.version)
-            self._inherited = dict(await client.take_sockets())
+            self._inherited_sockets = dict(await client.take_sockets())
             await client.shutdown()
             client.close()
             child = self._child
             self._child = None
-            await child.end(limits.CONTROL_CALL)
+            await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
             return False
         log.info("the proxy process %d outlived its main process and continues under this one", self._child.pid)
-        self._seen = await client.effects()
+        self._current_effects = await client.effects()
         await client.set_faults(())  # Its faults belong to the previous main process.
         self._set_client(client)
         return True
 
-    async def _bring_up(self) -> None:
+    async def _start_process(self) -> None:
         """Start a process and send it the desired state."""
-        async with self._bringing_up:
-            self._child = Child.start(self._path, self._log_path, self._arguments)
+        async with self._start_lock:
+            self._child = ProxyProcessHandle.start(self._socket_path, self._log_path, self._arguments)
             try:
-                client = await self._answering(self._child)
-                await self._hand_over(client)
+                client = await self._connect_when_ready(self._child)
+                await self._restore_state(client)
             except BaseException:
                 child = self._child
                 self._child = None
-                await child.end(0.0)
+                await child.wait_or_kill(0.0)
                 raise
             self._set_client(client)
 
-    async def _answering(self, child: Child) -> ProxyClient:
+    async def _connect_when_ready(self, child: ProxyProcessHandle) -> ProxyClient:
         try:
-            async with asyncio.timeout(_CONTROL_START):
-                while child.alive:
+            async with asyncio.timeout(_START_TIMEOUT_SECONDS):
+                while child.is_alive:
                     with contextlib.suppress(ProxyUnavailable):
-                        return await self._connected()
-                    await asyncio.sleep(limits.CONTROL_RETRY)
+                        return await self._connect()
+                    await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
         except TimeoutError:
-            raise ProxyUnavailable(f"the proxy process did not respond within {_CONTROL_START:g} s") from None
+            raise ProxyUnavailable(f"the proxy process did not respond within {_START_TIMEOUT_SECONDS:g} s") from None
         raise ProxyUnavailable(f"the proxy process ended at once; {self._log_path or 'its log'} says why")
 
-    async def _connected(self) -> ProxyClient:
-        client = await ProxyClient.connect(self._path)
+    async def _connect(self) -> ProxyClient:
+        client = await ProxyClient.connect(self._socket_path)
         await client.hello()
         return client
 
-    async def _hand_over(self, client: ProxyClient) -> None:
+    async def _restore_state(self, client: ProxyClient) -> None:
         for proxy, sock in self._proxies.values():
             await client.add_proxy(proxy, sock)
-        self._expire()
-        await self._tell_leases(client)
-        refused = await client.set_faults([self._with_lease(spec) for spec in self._wanted.values()])
+        self._drop_expired_faults()
+        await self._send_all_leases(client)
+        refused = await client.set_faults([self._with_lease(spec) for spec in self._desired_faults.values()])
         for key, reason in refused.items():
             log.error("the fault %s is no longer active after the restart of the proxy process: %s", key, reason)
-            self._wanted.pop(key, None)
+            self._desired_faults.pop(key, None)
 
     def _set_client(self, client: ProxyClient | None) -> None:
         previous = self._client
@@ -273,7 +273,7 @@ class ProxyProcess:
         if (previous is None) != (client is None):
             self._on_ready(client is not None)
 
-    def _present(self) -> ProxyClient:
+    def _require_client(self) -> ProxyClient:
         if self._client is None:
             raise ProxyUnavailable("the proxy process is being started again")
         return self._client
@@ -282,31 +282,33 @@ class ProxyProcess:
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
         """Extend a lease without waiting for the process. A process without faults is not woken for this."""
-        self._expire()
+        self._drop_expired_faults()
         if end > self._lease_ends[lease]:
             self._lease_ends[lease] = end
-            if self._wanted or self._injecting:  # Otherwise, the next injection carries the lease.
-                self._lease_news.set()
+            if self._desired_faults or self._injections_in_flight:  # Otherwise, the next injection carries the lease.
+                self._lease_changed.set()
 
-    def _expire(self) -> None:
+    def _drop_expired_faults(self) -> None:
         now = self._clock.boot()
-        self._wanted = {key: spec for key, spec in self._wanted.items() if now < self._lease_ends[spec.lease]}
+        self._desired_faults = {
+            key: spec for key, spec in self._desired_faults.items() if now < self._lease_ends[spec.lease]
+        }
 
     def _with_lease(self, spec: FaultSpec) -> FaultSpec:
         return structs.replace(spec, lease_end=max(spec.lease_end, self._lease_ends[spec.lease]))
 
-    async def _tell_leases(self, client: ProxyClient) -> None:
+    async def _send_all_leases(self, client: ProxyClient) -> None:
         for lease, end in self._lease_ends.items():
             if end:
                 await client.set_lease(end, lease)
 
-    async def _send_leases(self) -> None:
+    async def _forward_lease_changes(self) -> None:
         while True:
-            await self._lease_news.wait()
-            self._lease_news.clear()
+            await self._lease_changed.wait()
+            self._lease_changed.clear()
             with contextlib.suppress(RaftchaosError):  # A restarted process receives the leases as well.
                 if self._client is not None:
-                    await self._tell_leases(self._client)
+                    await self._send_all_leases(self._client)
 
     # ---- Faults
 
@@ -317,18 +319,18 @@ class ProxyProcess:
             FaultRefused: The proxy process rejects the fault.
             ProxyUnavailable: The proxy process does not respond.
         """
-        existing = self._wanted.get(wanted.key)
+        existing = self._desired_faults.get(wanted.key)
         spec = structs.replace(wanted, began=(existing or wanted).began or self._clock.boot())
         self.set_lease(wanted.lease_end, wanted.lease)
-        client = self._present()
+        client = self._require_client()
         if wanted.lease_end < self._lease_ends[wanted.lease]:
-            self._lease_news.set()
-        self._injecting += 1
+            self._lease_changed.set()
+        self._injections_in_flight += 1
         try:
             await client.inject(spec)
         finally:
-            self._injecting -= 1
-        self._wanted[wanted.key] = spec
+            self._injections_in_flight -= 1
+        self._desired_faults[wanted.key] = spec
         if self._client is not client:  # The process was lost after it had responded.
             raise ProxyUnavailable("the proxy process ended during the injection")
 
@@ -339,68 +341,69 @@ class ProxyProcess:
             ProxyUnavailable: A process is running but does not respond. A lost process has no faults, so that is not an
                 error.
         """
-        self._wanted.pop(key, None)
+        self._desired_faults.pop(key, None)
         effect: Effects = {}
         try:
-            async with asyncio.timeout(limits.CONTROL_CALL):
-                async with self._bringing_up:
+            async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+                async with self._start_lock:
                     client = self._client
                 if client is not None:
-                    effect = await self._end(client, key)
-                elif self._child is not None and self._child.alive:
+                    effect = await self._revert_batched(client, key)
+                elif self._child is not None and self._child.is_alive:
                     raise ProxyUnavailable("the proxy process does not respond; it is being killed")
         except TimeoutError:
             raise ProxyUnavailable("the proxy process is being started again") from None
         except ProxyUnavailable:
-            if self._child is not None and self._child.alive:
+            if self._child is not None and self._child.is_alive:
                 raise
-        self._wanted.pop(key, None)  # A concurrent injection may have added it again.
-        return merged([self._before.get(key, {}), effect or self._seen.get(key, {})])
+        self._desired_faults.pop(key, None)  # A concurrent injection may have added it again.
+        return merge_effects([self._lost_process_effects.get(key, {}), effect or self._current_effects.get(key, {})])
 
-    async def _end(self, client: ProxyClient, key: str) -> Effects:
+    async def _revert_batched(self, client: ProxyClient, key: str) -> Effects:
         """Revert a fault in one call with all others that were requested while the previous call was in progress."""
-        self._ending[key] = None
-        async with self._end_turn:
-            if key in self._ending:
-                keys = self._ending
-                self._ending = {}
+        self._pending_reverts[key] = None
+        async with self._revert_lock:
+            if key in self._pending_reverts:
+                keys = self._pending_reverts
+                self._pending_reverts = {}
                 try:
-                    self._ended |= await client.revert(*keys)
+                    self._reverted_effects |= await client.revert(*keys)
                 except BaseException:
-                    self._ending = {**keys, **self._ending}  # The next call includes them again.
+                    self._pending_reverts = {**keys, **self._pending_reverts}  # The next call includes them again.
                     raise
-        return self._ended.get(key, {})
+        return self._reverted_effects.get(key, {})
 
     async def effects(self) -> dict[str, Effects]:
         """Return the effects of the active faults and of the reverted ones that were not forgotten, by key."""
         if self._client is not None:
-            self._seen = await self._shared("effects", self._client.effects)
+            self._current_effects = await self._coalesce("effects", self._client.effects)
         return {
-            key: merged([self._before.get(key, {}), self._seen.get(key, {})]) for key in {**self._before, **self._seen}
+            key: merge_effects([self._lost_process_effects.get(key, {}), self._current_effects.get(key, {})])
+            for key in {**self._lost_process_effects, **self._current_effects}
         }
 
-    async def active(self) -> dict[str, tuple[str, str]]:
+    async def active_keys(self) -> dict[str, tuple[str, str]]:
         """Return the type and proxy of each active fault, as the process reports them. Raises ProxyUnavailable."""
-        return await self._shared("active", self._present().active)
+        return await self._coalesce("active", self._require_client().active)
 
-    async def _shared(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _coalesce(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Share one call among all concurrent callers with the same `name`, because every fault polls the same data."""
-        future = self._asked.get(name)
+        future = self._calls_in_flight.get(name)
         if future is None:
-            future = self._asked[name] = asyncio.ensure_future(call())
-            future.add_done_callback(lambda _: self._asked.pop(name))
+            future = self._calls_in_flight[name] = asyncio.ensure_future(call())
+            future.add_done_callback(lambda _: self._calls_in_flight.pop(name))
         return cast(T, await shielded(future))
 
     async def forget(self, key: str) -> None:
         """Discard the effect of a reverted fault. Idempotent."""
-        for effects_by_key in (self._before, self._seen, self._ended):
+        for effects_by_key in (self._lost_process_effects, self._current_effects, self._reverted_effects):
             effects_by_key.pop(key, None)
         if self._client is not None:
             await self._client.forget(key)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         """Send an assignment to the `explore` faults of a run, and return their report. Raises ProxyUnavailable."""
-        return await self._present().exchange(key_prefix, deal, self._clock.boot())
+        return await self._require_client().exchange(key_prefix, deal, self._clock.boot())
 
     # ---- Proxies
 
@@ -417,31 +420,31 @@ class ProxyProcess:
     async def remove_proxy(self, name: str) -> None:
         """Stop a proxy, and close the process's copy of its socket. Idempotent."""
         self._proxies.pop(name, None)
-        self._wanted = {key: spec for key, spec in self._wanted.items() if spec.proxy != name}
+        self._desired_faults = {key: spec for key, spec in self._desired_faults.items() if spec.proxy != name}
         if self._client is not None:
             await self._client.remove_proxy(name)
 
     async def take_sockets(self) -> dict[str, HasFileno]:
         """Return copies of the process's listening sockets by proxy name. The caller must close them."""
-        inherited = self._inherited
-        self._inherited = {}
-        return {**await self._present().take_sockets(), **inherited}
+        inherited = self._inherited_sockets
+        self._inherited_sockets = {}
+        return {**await self._require_client().take_sockets(), **inherited}
 
     async def proxies(self) -> dict[str, ProxySpec]:
         """Return the proxies that the process is running. After an adoption, the previous main process created them."""
-        return {spec.name: spec for spec in (await self._present().hello()).proxies}
+        return {spec.name: spec for spec in (await self._require_client().hello()).proxies}
 
     async def stats(self) -> dict[str, ProxyStatistics]:
         """Return the traffic counters of each proxy by name, or nothing while there is no process."""
         return {} if self._client is None else await self._client.stats()
 
-    def take_cells(self) -> list[bytes]:
+    def take_buckets(self) -> list[bytes]:
         """Remove and return the encoded traffic buckets, one for each second, oldest first."""
-        buckets = list(self._cells)
-        self._cells.clear()
+        buckets = list(self._buckets)
+        self._buckets.clear()
         return buckets
 
-    def _keep_cells(self, buckets: Sequence[bytes], dropped: int) -> None:
-        free_slots = limits.CELLS_WAITING - len(self._cells)
-        self.cells_dropped += dropped + max(0, len(buckets) - free_slots)
-        self._cells.extend(buckets)
+    def _store_buckets(self, buckets: Sequence[bytes], dropped: int) -> None:
+        free_slots = limits.MAX_QUEUED_BUCKETS - len(self._buckets)
+        self.dropped_buckets += dropped + max(0, len(buckets) - free_slots)
+        self._buckets.extend(buckets)

@@ -11,42 +11,42 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.followed import Followed
-from raftchaos.proxy.http2 import PREFACE, speaks_http2
-from raftchaos.proxy.kafka import Kafka
-from raftchaos.proxy.multiplexed import Http2
-from raftchaos.proxy.mysql import MySql
-from raftchaos.proxy.pipes import Pipes
-from raftchaos.proxy.postgresql import PostgreSql
-from raftchaos.proxy.redis import Redis
-from raftchaos.proxy.stats import Stats
+from raftchaos.proxy.followed import ProtocolFilter
+from raftchaos.proxy.http2 import PREFACE, may_be_server_preface
+from raftchaos.proxy.kafka import KafkaFilter
+from raftchaos.proxy.multiplexed import Http2Filter
+from raftchaos.proxy.mysql import MySqlFilter
+from raftchaos.proxy.pipes import Pipeline
+from raftchaos.proxy.postgresql import PostgresFilter
+from raftchaos.proxy.redis import RedisFilter
+from raftchaos.proxy.stats import ProxyCounters
 
-TLS: Final = "skipped_tls"
-UNKNOWN: Final = "skipped_not_http"
+SKIPPED_TLS: Final = "skipped_tls"
+SKIPPED_NOT_HTTP: Final = "skipped_not_http"
 
-_TLS = b"\x16\x03"  # The start of a handshake record in any TLS version.
-_HTTP2 = b"PRI * HTTP/2"
-_REDIS = re.compile(rb"\*\d{0,7}(\r\n\$|\r?\n?\Z)")
+_TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TLS version.
+_HTTP2_PREFACE_PREFIX = b"PRI * HTTP/2"
+_REDIS_COMMAND = re.compile(rb"\*\d{0,7}(\r\n\$|\r?\n?\Z)")
 """The start of a RESP array of bulk strings, which is how clients send commands."""
-_POSTGRESQL = re.compile(rb"\x00\x00[\x00-\x27].(\x00\x03\x00[\x00-\x02]|\x04\xd2\x16[\x2f\x30])", re.DOTALL)
+_POSTGRESQL_STARTUP = re.compile(rb"\x00\x00[\x00-\x27].(\x00\x03\x00[\x00-\x02]|\x04\xd2\x16[\x2f\x30])", re.DOTALL)
 """A StartupMessage of protocol 3.0 to 3.2, an SSLRequest or a GSSENCRequest."""
-_KAFKA = re.compile(rb"\0...\0(\x12\0[\0-\x0f]|[\0-\x5f]\0[\0-\x1f]\0...\0[^\0][ -~])", re.DOTALL)
+_KAFKA_REQUEST = re.compile(rb"\0...\0(\x12\0[\0-\x0f]|[\0-\x5f]\0[\0-\x1f]\0...\0[^\0][ -~])", re.DOTALL)
 """An ApiVersions request, which nearly all clients send first, or another request header with a client ID."""
-_MYSQL = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL)
+_MYSQL_HANDSHAKE = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL)
 """The server's initial handshake packet: protocol version 10, followed by the server's version string."""
 
-_SPOKEN: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipes], Followed]], ...]] = (
-    ("skipped_redis", UPSTREAM, _REDIS, Redis),
-    ("skipped_kafka", UPSTREAM, _KAFKA, Kafka),
-    ("skipped_postgresql", UPSTREAM, _POSTGRESQL, PostgreSql),
-    ("skipped_mysql", DOWNSTREAM, _MYSQL, MySql),
+_SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline], ProtocolFilter]], ...]] = (
+    ("skipped_redis", UPSTREAM, _REDIS_COMMAND, RedisFilter),
+    ("skipped_kafka", UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
+    ("skipped_postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
+    ("skipped_mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
 )
 """For each database or broker: its counter, the direction of its first message, that message, and its filter."""
 
 
-def recognise(
-    direction: int, data: bytes, client_prefix: bytes, pipes: Pipes, stats: Stats
-) -> tuple[str, Followed | None]:
+def detect_protocol(
+    direction: int, data: bytes, client_prefix: bytes, pipes: Pipeline, stats: ProxyCounters
+) -> tuple[str, ProtocolFilter | None]:
     """Identify the protocol of a new connection, and create its filter.
 
     Args:
@@ -57,19 +57,19 @@ def recognise(
         The name of the counter under which HTTP faults report the connection, and the protocol's filter. The filter is
         None if the connection is opaque.
     """
-    if direction == UPSTREAM and data.startswith(_TLS):
+    if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
         stats.tls += 1
-        return TLS, None
+        return SKIPPED_TLS, None
     if direction == UPSTREAM:
-        is_http2 = data.startswith(_HTTP2)
+        is_http2 = data.startswith(_HTTP2_PREFACE_PREFIX)
     else:
         # The server's SETTINGS frame may arrive before the client's preface is complete.
-        is_http2 = speaks_http2(data) and PREFACE.startswith(client_prefix)
+        is_http2 = may_be_server_preface(data) and PREFACE.startswith(client_prefix)
     if is_http2:
-        stats.counts.upgrade("http2")
-        return "skipped_http2", Http2(pipes, stats)
+        stats.current_second.record_upgrade("http2")
+        return "skipped_http2", Http2Filter(pipes, stats)
     if direction == UPSTREAM or not client_prefix:
-        for counter, first_direction, signature, make_filter in _SPOKEN:
+        for counter, first_direction, signature, make_filter in _SIGNATURES:
             if first_direction == direction and signature.match(data):
                 return counter, make_filter(pipes)
-    return UNKNOWN, None
+    return SKIPPED_NOT_HTTP, None

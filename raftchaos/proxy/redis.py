@@ -14,206 +14,235 @@ from functools import lru_cache
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.measures.operations import REST
+from raftchaos.core.measures.operations import OTHER_OPERATIONS
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
-from raftchaos.proxy.pipes import Pipes
-from raftchaos.proxy.resp import AnswerReader, CommandReader, RedisCommand
-from raftchaos.proxy.spoken import Spoken, Unreadable
+from raftchaos.proxy.pipes import Pipeline
+from raftchaos.proxy.resp import CommandReader, RedisCommand, ReplyReader
+from raftchaos.proxy.spoken import ProtocolError, RequestResponseFilter
 
-_DISCARD: Final = b"*1\r\n$7\r\nDISCARD\r\n"
-_REFUSED: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
-_BECAUSE: Final = b"-EXECABORT Transaction discarded because of: "
-_QUEUED: Final = 100
+_DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
+_EXECABORT_PREVIOUS_ERRORS: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
+_EXECABORT_PREFIX: Final = b"-EXECABORT Transaction discarded because of: "
+_MAX_QUEUED_COMMANDS: Final = 100
 """The number of queued commands that are remembered, so that a fault that starts mid-transaction can reject them."""
-_AMENDED: Final = 256 * 1024
+_MAX_REWRITTEN_REPLY_BYTES: Final = 256 * 1024
 """The limit on a reply about the server's state that a fault rewrites. A reply to INFO has about 5 KB."""
 _MAX_NAME_LENGTH: Final = 33
 """One more than the longest valid command name, so that a truncated name stays invalid."""
 _MAX_ARGUMENT_LENGTH: Final = 1024
 _ERROR_TYPE: Final = ord("-")
-_ENDS: Final = ("exec", "discard", "reset")
-_SUBSCRIBES: Final = ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")
-_UNCOUNTED: Final = ("monitor", "sync", "psync", "client")
+_TRANSACTION_END_COMMANDS: Final = ("exec", "discard", "reset")
+_SUBSCRIPTION_COMMANDS: Final = ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")
+_UNPAIRED_REPLY_COMMANDS: Final = ("monitor", "sync", "psync", "client")
 """Commands after which replies no longer pair up with commands. For CLIENT, this applies only to CLIENT REPLY."""
 
-_LISTENS: Final = "unread_subscribed"
+_SUBSCRIBED_COUNTER: Final = "unread_subscribed"
 
-_NOTABLE: Final = frozenset(name.encode() for name in ("multi", *_ENDS, *_SUBSCRIBES, *_UNCOUNTED))
+_STATE_CHANGING_COMMANDS: Final = frozenset(
+    name.encode() for name in ("multi", *_TRANSACTION_END_COMMANDS, *_SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
+)
 """Commands that change the state of the connection, and therefore need the full parser."""
-_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
+_COMMAND_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
 
 
-class Own(NamedTuple):
+class InjectedReply(NamedTuple):
     """A reply that a fault supplies or rewrites."""
 
     data: bytes
-    instead: bool = False
+    replaces_reply: bool = False
     """Whether the server sends a reply as well, which this one replaces."""
-    amend: Callable[[bytes], bytes] | None = None
+    rewrite: Callable[[bytes], bytes] | None = None
     """If set, computes the reply from the server's complete reply."""
 
 
-class Redis(Spoken):
+class RedisFilter(RequestResponseFilter):
     """Tracks the commands, replies and transaction state of one Redis connection."""
 
-    __slots__ = ("_answers", "_commands", "_due", "_held", "_queued", "_spoilt")
+    __slots__ = (
+        "_command_reader",
+        "_expected_replies",
+        "_queued_commands",
+        "_reply_buffer",
+        "_reply_reader",
+        "_transaction_failed",
+    )
 
     protocol: ClassVar[str] = "redis"
 
-    def __init__(self, pipes: Pipes) -> None:
-        self._commands = CommandReader()
-        self._answers = AnswerReader()
-        super().__init__(pipes, self._commands)
+    def __init__(self, pipes: Pipeline) -> None:
+        self._command_reader = CommandReader()
+        self._reply_reader = ReplyReader()
+        super().__init__(pipes, self._command_reader)
         # The replies that the client is waiting for, in order. An integer stands for that many from the server.
-        self._due: deque[int | Own] = deque()
-        self._spoilt: bool | None = None  # None outside a transaction.
-        self._queued: list[RedisCommand] = []  # The commands that were queued while no fault was active.
-        self._held = b""  # The start of a reply that will be rewritten.
+        self._expected_replies: deque[int | InjectedReply] = deque()
+        self._transaction_failed: bool | None = None  # None outside a transaction.
+        self._queued_commands: list[RedisCommand] = []  # The commands that were queued while no fault was active.
+        self._reply_buffer = b""  # The start of a reply that will be rewritten.
 
     @property
-    def unfinished(self) -> bool:
-        return super().unfinished or bool(self._spoilt) or any(type(reply) is Own for reply in self._due)
+    def has_pending_work(self) -> bool:
+        return (
+            super().has_pending_work
+            or bool(self._transaction_failed)
+            or any(type(reply) is InjectedReply for reply in self._expected_replies)
+        )
 
-    def full(self, direction: int) -> bool:
-        return direction == UPSTREAM and len(self._due) >= limits.PROXY_PIPELINE
+    def is_full(self, direction: int) -> bool:
+        return direction == UPSTREAM and len(self._expected_replies) >= limits.MAX_PIPELINED_REQUESTS
 
-    def untouched(self, direction: int) -> int:
-        reader = self._commands if direction == UPSTREAM else self._answers
-        return reader.skip - 1
+    def skippable_bytes(self, direction: int) -> int:
+        reader = self._command_reader if direction == UPSTREAM else self._reply_reader
+        return reader.remaining_bytes - 1
 
-    def passed(self, direction: int, count: int) -> None:
-        reader = self._commands if direction == UPSTREAM else self._answers
-        reader.skip -= count
+    def on_skipped(self, direction: int, count: int) -> None:
+        reader = self._command_reader if direction == UPSTREAM else self._reply_reader
+        reader.remaining_bytes -= count
 
-    def overhear(self, direction: int, data: bytes) -> None:
+    def parse_passively(self, direction: int, data: bytes) -> None:
         if direction == DOWNSTREAM:
-            if self._due and self._answers.single(data):
-                self._answered(failed=data[0] == _ERROR_TYPE)
+            if self._expected_replies and self._reply_reader.is_single_reply(data):
+                self._on_reply_complete(failed=data[0] == _ERROR_TYPE)
                 return
-            for fragment in self._answers.feed(data):
-                if fragment.ends and not fragment.pushed:
-                    self._answered(failed=fragment.failed)
-        elif (name := self._commands.single(data)) and name not in _NOTABLE and self._spoilt is None:
-            self.timed.asked(_shown(name))
-            self._owe()
+            for fragment in self._reply_reader.feed(data):
+                if fragment.is_last and not fragment.is_push:
+                    self._on_reply_complete(failed=fragment.is_error)
+        elif (
+            (name := self._command_reader.read_single(data))
+            and name not in _STATE_CHANGING_COMMANDS
+            and self._transaction_failed is None
+        ):
+            self.command_timer.on_request(_display_name(name))
+            self._expect_server_reply()
         else:
-            self.follow_requests(data)
+            self.observe_requests(data)
 
     # ---- Fault injection
 
-    def exchange(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
-        if request.name == "exec" and (exec_error := self._aborted()):
-            self._spoilt = None
-            self._queued = []
-            self._due.append(Own(exec_error, instead=True))
-            self.timed.asked("EXEC")
-            return _DISCARD
-        if request.name in ("multi", *_ENDS) or (error := self.refused(request)) is None:
+    def intercept_request(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
+        if request.name == "exec" and (exec_error := self._exec_error()):
+            self._transaction_failed = None
+            self._queued_commands = []
+            self._expected_replies.append(InjectedReply(exec_error, replaces_reply=True))
+            self.command_timer.on_request("EXEC")
+            return _DISCARD_COMMAND
+        if request.name in ("multi", *_TRANSACTION_END_COMMANDS) or (error := self.injected_error(request)) is None:
             return None
-        if self._spoilt is not None:
-            self._spoilt = True
-        self._due.append(Own(error))
-        self.timed.asked(_shown(request.name.encode()))
+        if self._transaction_failed is not None:
+            self._transaction_failed = True
+        self._expected_replies.append(InjectedReply(error))
+        self.command_timer.on_request(_display_name(request.name.encode()))
         return b""
 
-    def _aborted(self) -> bytes:
+    def _exec_error(self) -> bytes:
         """Return the error with which EXEC must fail, or b"" if it may proceed.
 
         Like a real server, the filter checks the queued commands again at this point.
         """
-        if self._spoilt:
-            return _REFUSED
-        error = next(filter(None, map(self.refused, self._queued)), None)
-        return b"" if error is None else _BECAUSE + error[1:]
+        if self._transaction_failed:
+            return _EXECABORT_PREVIOUS_ERRORS
+        error = next(filter(None, map(self.injected_error, self._queued_commands)), None)
+        return b"" if error is None else _EXECABORT_PREFIX + error[1:]
 
-    def _instead(self, injected: Own, data: bytes, *, is_last: bool) -> bytes:
+    def _replace_fragment(self, injected: InjectedReply, data: bytes, *, is_last: bool) -> bytes:
         """Return the bytes that the client receives in place of a fragment of the server's reply."""
-        if injected.amend is None:
+        if injected.rewrite is None:
             return injected.data if is_last else b""
-        self._held += data
-        if len(self._held) > _AMENDED:
-            raise Unreadable
+        self._reply_buffer += data
+        if len(self._reply_buffer) > _MAX_REWRITTEN_REPLY_BYTES:
+            raise ProtocolError
         if not is_last:
             return b""
-        reply = self._held
-        self._held = b""
-        return injected.amend(reply)
+        reply = self._reply_buffer
+        self._reply_buffer = b""
+        return injected.rewrite(reply)
 
-    def settled(self, now: float, out: list[Command]) -> None:
-        self.pipes.emit(DOWNSTREAM, None, b"".join(self._own()), now, out)
+    def after_client_data(self, now: float, out: list[Command]) -> None:
+        self.pipes.emit(DOWNSTREAM, None, b"".join(self._take_injected_replies()), now, out)
 
-    def say(self, data: bytes, now: float, out: list[Command]) -> None:
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
         # The output is collected so that replies that arrived together are sent together.
         output = []
         length = 0
         try:
-            for fragment in self._answers.feed(data):
-                expected = self._due[0] if self._due else 0
-                injected = expected if type(expected) is Own and not fragment.pushed else None
+            for fragment in self._reply_reader.feed(data):
+                expected = self._expected_replies[0] if self._expected_replies else 0
+                injected = expected if type(expected) is InjectedReply and not fragment.is_push else None
                 output.append(
-                    fragment.data if injected is None else self._instead(injected, fragment.data, is_last=fragment.ends)
+                    fragment.data
+                    if injected is None
+                    else self._replace_fragment(injected, fragment.data, is_last=fragment.is_last)
                 )
                 length += len(fragment.data)
-                if fragment.ends and not fragment.pushed:
-                    self._answered(failed=fragment.failed or (injected is not None and injected.amend is None))
-                    output += self._own()
+                if fragment.is_last and not fragment.is_push:
+                    self._on_reply_complete(
+                        failed=fragment.is_error or (injected is not None and injected.rewrite is None)
+                    )
+                    output += self._take_injected_replies()
         finally:
-            self.pass_on(DOWNSTREAM, b"".join(output), now, out, length=length)
+            self.forward(DOWNSTREAM, b"".join(output), now, out, length=length)
 
-    def _own(self) -> list[bytes]:
+    def _take_injected_replies(self) -> list[bytes]:
         """Remove and return the injected replies at the front of the queue that wait for nothing from the server."""
         replies = []
-        while self._due and type(injected := self._due[0]) is Own and not injected.instead:
-            self._due.popleft()
-            self.timed.answered(failed=True)
+        while (
+            self._expected_replies
+            and type(injected := self._expected_replies[0]) is InjectedReply
+            and not injected.replaces_reply
+        ):
+            self._expected_replies.popleft()
+            self.command_timer.on_response(failed=True)
             replies.append(injected.data)
         return replies
 
     # ---- Connection state
 
-    def take(self, request: RedisCommand) -> None:
+    def on_request_forwarded(self, request: RedisCommand) -> None:
         name = request.name
-        if name in _UNCOUNTED and (name != "client" or request.argument.lower() == "reply"):
-            raise Unreadable if name == "client" else Unreadable(_LISTENS)
-        if name in _SUBSCRIBES:
+        if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.argument.lower() == "reply"):
+            raise ProtocolError if name == "client" else ProtocolError(_SUBSCRIBED_COUNTER)
+        if name in _SUBSCRIPTION_COMMANDS:
             # In RESP2, published messages look like replies. In RESP3, the command gets no regular reply.
-            raise Unreadable(_LISTENS)
+            raise ProtocolError(_SUBSCRIBED_COUNTER)
         if name == "multi":
-            self._spoilt = False
-        elif name in _ENDS:
-            self._spoilt = None
-            self._queued = []
-        elif self._spoilt is not None and not self.toxics and len(self._queued) < _QUEUED:
-            self._queued.append(RedisCommand(name[:_MAX_NAME_LENGTH], request.argument[:_MAX_ARGUMENT_LENGTH]))
+            self._transaction_failed = False
+        elif name in _TRANSACTION_END_COMMANDS:
+            self._transaction_failed = None
+            self._queued_commands = []
+        elif (
+            self._transaction_failed is not None
+            and not self.toxics
+            and len(self._queued_commands) < _MAX_QUEUED_COMMANDS
+        ):
+            self._queued_commands.append(RedisCommand(name[:_MAX_NAME_LENGTH], request.argument[:_MAX_ARGUMENT_LENGTH]))
         if name:
-            self.timed.asked(_shown(name.encode()))
-        if self.toxics and (rewrite := self.amended(request)) is not None:
-            self._due.append(Own(b"", instead=True, amend=rewrite))
+            self.command_timer.on_request(_display_name(name.encode()))
+        if self.toxics and (rewrite := self.injected_state(request)) is not None:
+            self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite))
         elif name:  # An empty line gets no reply.
-            self._owe()
+            self._expect_server_reply()
 
-    def _owe(self) -> None:
+    def _expect_server_reply(self) -> None:
         """Record that one more reply is expected from the server."""
-        if self._due and type(count := self._due[-1]) is int:
-            self._due[-1] = count + 1
+        if self._expected_replies and type(count := self._expected_replies[-1]) is int:
+            self._expected_replies[-1] = count + 1
         else:
-            self._due.append(1)
+            self._expected_replies.append(1)
 
-    def _answered(self, *, failed: bool) -> None:
+    def _on_reply_complete(self, *, failed: bool) -> None:
         """Record the end of a reply from the server."""
-        if not self._due:
-            raise Unreadable
-        self.timed.answered(failed=failed)
-        expected = self._due.popleft()
+        if not self._expected_replies:
+            raise ProtocolError
+        self.command_timer.on_response(failed=failed)
+        expected = self._expected_replies.popleft()
         if type(expected) is int and expected > 1:
-            self._due.appendleft(expected - 1)
+            self._expected_replies.appendleft(expected - 1)
 
 
-def _shown(name: bytes) -> str:
+def _display_name(name: bytes) -> str:
     """Return the name under which a lowercase command appears in statistics, such as SET."""
-    return _capitals(name[:_MAX_NAME_LENGTH])
+    return _uppercase_name(name[:_MAX_NAME_LENGTH])
 
 
 @lru_cache(maxsize=512)
-def _capitals(name: bytes) -> str:
-    return name.upper().decode() if _NAME.fullmatch(name) else REST
+def _uppercase_name(name: bytes) -> str:
+    return name.upper().decode() if _COMMAND_NAME.fullmatch(name) else OTHER_OPERATIONS

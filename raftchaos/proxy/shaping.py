@@ -7,22 +7,22 @@ from typing import Final, Protocol
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.heads import RequestHead, whole_request, whole_response
+from raftchaos.proxy.heads import RequestHead, match_complete_request, match_complete_response
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.stats import Stats
-from raftchaos.proxy.toxic import Chunks, Shape
+from raftchaos.proxy.stats import ProxyCounters
+from raftchaos.proxy.toxic import ShapeFunction, TimedChunks
 
-SMALL: Final = 16 * 1024
+MAX_FAST_PATH_BYTES: Final = 16 * 1024
 """Only reads below this size take a fast path. No toxic has a smaller buffer limit."""
-_UNREAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
-_SENT: Final[Chunks] = []
+_PLACEHOLDER_HEAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
+_NOTHING_HELD: Final[TimedChunks] = []
 """The marker for a message of which nothing is left to send. It is compared by identity."""
 
 
-class Owner(Protocol):
+class DelayPathOwner(Protocol):
     """The interface that `DelayFastPath` needs from its connection."""
 
-    def run(self, commands: Sequence[Command]) -> None:
+    def execute(self, commands: Sequence[Command]) -> None:
         """Execute commands of the engine."""
         ...
 
@@ -30,12 +30,12 @@ class Owner(Protocol):
         """Write data to the destination of `direction`, if that socket is still open."""
         ...
 
-    def remind(self, at: float, callback: Callable[[float], None]) -> None:
+    def set_timer(self, at: float, callback: Callable[[float], None]) -> None:
         """Call `callback` with the current time at `at` or slightly later. This replaces the previous timer."""
         ...
 
 
-class Shaping:
+class DelayFastPath:
     """Delays one simple exchange at a time, or one small read of an opaque connection, without the engine.
 
     It asks the toxic when to send the message, and holds the message until then. If anything else happens on the
@@ -44,88 +44,88 @@ class Shaping:
     """
 
     __slots__ = (
-        "_began",
-        "_count",
         "_engine",
         "_exchange",
-        "_held",
-        "_line",
+        "_held_chunks",
+        "_is_opaque",
         "_owner",
-        "_plain",
         "_request",
-        "_responded",
+        "_request_line",
+        "_requested_at",
+        "_responded_at",
         "_response",
+        "_skipped_exchanges",
         "_stats",
         "_status",
-        "shapes",
+        "shapers",
     )
 
-    def __init__(self, owner: Owner, engine: Engine, stats: Stats) -> None:
+    def __init__(self, owner: DelayPathOwner, engine: Engine, stats: ProxyCounters) -> None:
         self._owner = owner
         self._engine = engine
         self._stats = stats
         # One object serves all exchanges, because toxics that act on bytes look only at its number.
-        self._exchange = Exchange(0, _UNREAD)
-        self._count = 0  # The engine has not been informed of these completed exchanges.
+        self._exchange = Exchange(0, _PLACEHOLDER_HEAD)
+        self._skipped_exchanges = 0  # The engine has not been informed of these completed exchanges.
         self._request = b""
         self._response = b""
-        self._line = b""
-        self._began = 0.0
-        self._responded = 0.0
+        self._request_line = b""
+        self._requested_at = 0.0
+        self._responded_at = 0.0
         self._status = 0
-        self._plain = False  # On an opaque connection, each read is handled on its own.
-        self._held = _SENT  # This is the toxic's output for the latest message, until it is sent.
-        self.shapes: tuple[Shape | None, Shape | None] | None = None
+        self._is_opaque = False  # On an opaque connection, each read is handled on its own.
+        self._held_chunks = _NOTHING_HELD  # This is the toxic's output for the latest message, until it is sent.
+        self.shapers: tuple[ShapeFunction | None, ShapeFunction | None] | None = None
         """The shape function of each direction, or None while the engine sees all data."""
 
-    def request(self, data: bytes, now: float) -> bool:
+    def try_request(self, data: bytes, now: float) -> bool:
         """Send or hold data from the client and return True, or return False if the engine must see it.
 
         After False, call `hand_over` before passing the data to the engine.
         """
-        if self._request or self._response or len(data) >= SMALL:
+        if self._request or self._response or len(data) >= MAX_FAST_PATH_BYTES:
             return False
-        shapers = self.shapes
+        shapers = self.shapers
         if shapers is None:
-            shapers = self.shapes = self._engine.shapes()
+            shapers = self.shapers = self._engine.fast_path_shapers()
             if shapers is None:
                 return False
-            self._exchange.number = self._engine.requests
-            self._plain = self._engine.plain
-        if self._plain:
+            self._exchange.number = self._engine.request_count
+            self._is_opaque = self._engine.is_opaque
+        if self._is_opaque:
             self._request = data
-            self._began = now
-            self._hold(UPSTREAM, None, data, now)
+            self._requested_at = now
+            self._shape_and_hold(UPSTREAM, None, data, now)
             return True
-        line = whole_request(data)
+        line = match_complete_request(data)
         if line is None:
             return False
         self._request = data
-        self._line = line
-        self._began = now
+        self._request_line = line
+        self._requested_at = now
         if shapers[UPSTREAM] is None:
             self._owner.send(UPSTREAM, data)
         else:
-            self._hold(UPSTREAM, self._exchange, data, now)
+            self._shape_and_hold(UPSTREAM, self._exchange, data, now)
         return True
 
-    def response(self, data: bytes, now: float) -> bool:
+    def try_response(self, data: bytes, now: float) -> bool:
         """Send or hold data from the service and return True, or return False if the engine must see it."""
-        if self.shapes is None or self._held or len(data) >= SMALL:
+        if self.shapers is None or self._held_chunks or len(data) >= MAX_FAST_PATH_BYTES:
             return False
-        if not self._plain:
-            self._status = whole_response(data) if self._request else 0
+        if not self._is_opaque:
+            self._status = match_complete_response(data) if self._request else 0
             if not self._status:
                 return False
         self._response = data
-        self._responded = now
-        self._hold(DOWNSTREAM, None if self._plain else self._exchange, data, now)
+        self._responded_at = now
+        self._shape_and_hold(DOWNSTREAM, None if self._is_opaque else self._exchange, data, now)
         return True
 
-    def _hold(self, direction: int, exchange: Exchange | None, data: bytes, now: float) -> None:
-        assert self.shapes is not None
-        shape = self.shapes[direction]
-        self._held = chunks = [(now, data)] if shape is None else shape(direction, exchange, now, data)
+    def _shape_and_hold(self, direction: int, exchange: Exchange | None, data: bytes, now: float) -> None:
+        assert self.shapers is not None
+        shape = self.shapers[direction]
+        self._held_chunks = chunks = [(now, data)] if shape is None else shape(direction, exchange, now, data)
         if len(chunks) != 1 or len(chunks[0][1]) != len(data):
             self.hand_over()  # The toxic has split or shortened the message, which needs the engine's queues.
             return
@@ -133,12 +133,12 @@ class Shaping:
         if due_at <= now:
             self._release(now)
         else:
-            self._owner.remind(due_at, self._release)
+            self._owner.set_timer(due_at, self._release)
 
     def _release(self, now: float) -> None:
         """Send the held message, unless it was handed over to the engine."""
-        held = self._held
-        self._held = _SENT
+        held = self._held_chunks
+        self._held_chunks = _NOTHING_HELD
         if not held:
             return
         request = self._request
@@ -146,12 +146,14 @@ class Shaping:
         stats = self._stats
         data = held[0][1]
         self._owner.send(DOWNSTREAM if response else UPSTREAM, data)
-        if self._plain:
-            self._engine.turn(data, now if response else self._began, is_response=bool(response))
+        if self._is_opaque:
+            self._engine.record_opaque_data(data, now if response else self._requested_at, is_response=bool(response))
         elif response:
             stats.requests += 1
-            stats.counts.answered(self._line, self._status, now - self._began, touched=True)
-            self._count += 1
+            stats.current_second.record_request_line(
+                self._request_line, self._status, now - self._requested_at, touched=True
+            )
+            self._skipped_exchanges += 1
             self._exchange.number += 1
         else:
             return
@@ -163,21 +165,21 @@ class Shaping:
         """Replay everything that the engine has not seen. It then sees all data until the next simple request."""
         request = self._request
         response = self._response
-        held = self._held
+        held = self._held_chunks
         stats = self._stats
         self._request = self._response = b""
-        self._held = _SENT
-        self.shapes = None
-        self._engine.skip(self._count)
-        self._count = 0
+        self._held_chunks = _NOTHING_HELD
+        self.shapers = None
+        self._engine.skip_exchanges(self._skipped_exchanges)
+        self._skipped_exchanges = 0
         if request:
             stats.bytes_up += len(request)
-            self._tell(UPSTREAM, request, self._began, _SENT if response else held)
+            self._replay(UPSTREAM, request, self._requested_at, _NOTHING_HELD if response else held)
         if response:
             stats.bytes_down += len(response)
-            self._tell(DOWNSTREAM, response, self._responded, held)
+            self._replay(DOWNSTREAM, response, self._responded_at, held)
 
-    def _tell(self, direction: int, data: bytes, at: float, chunks: Chunks) -> None:
-        if chunks is not _SENT:
-            self._stats.unsent[direction] += len(data)
-        self._owner.run(self._engine.shaped(direction, data, at, chunks))
+    def _replay(self, direction: int, data: bytes, at: float, chunks: TimedChunks) -> None:
+        if chunks is not _NOTHING_HELD:
+            self._stats.unsent_bytes[direction] += len(data)
+        self._owner.execute(self._engine.replay_shaped(direction, data, at, chunks))

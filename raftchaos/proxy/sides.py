@@ -16,61 +16,74 @@ from collections.abc import Callable
 from typing import Final, Protocol, cast
 
 from raftchaos import limits
-from raftchaos.identity.tls_termination import Watched
-from raftchaos.subprocesses.sandbox import USER
+from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
+from raftchaos.subprocesses.sandbox import SANDBOX_UID
 
-WRITE: Final = 1
+PAUSED_BY_WRITE_BUFFER: Final = 1
 """The pause reason for a full write buffer at the opposite socket."""
-ANSWERS: Final = 8
+PAUSED_BY_UNREAD_RESPONSES: Final = 8
 """The pause reason for a client that does not read the responses that a fault sends it."""
-RESET: Final = struct.pack("ii", 1, 0)
+LINGER_RESET: Final = struct.pack("ii", 1, 0)
 """The SO_LINGER value that makes closing a socket send a TCP reset."""
 
 
-class Between(Protocol):
+class EndpointHandler(Protocol):
     """The receiver of both endpoints' events. `direction` is the direction that comes from the endpoint."""
 
     @property
-    def ended(self) -> bool:
+    def is_ended(self) -> bool:
         """Whether the proxy itself is ending the connection."""
         ...
 
-    def made(self, direction: int) -> None:
+    def on_connected(self, direction: int) -> None:
         """Handle a connected socket."""
         ...
 
-    def data(self, direction: int, data: bytes, now: float) -> None:
+    def on_data(self, direction: int, data: bytes, now: float) -> None:
         """Handle data that arrived at time `now` and that the fast path did not accept."""
         ...
 
-    def eof(self, direction: int) -> None:
+    def on_eof(self, direction: int) -> None:
         """Handle the end of the stream."""
         ...
 
-    def lost(self, direction: int) -> None:
+    def on_disconnected(self, direction: int) -> None:
         """Handle a closed socket."""
         ...
 
 
-class Side(asyncio.Protocol):
+class SocketEndpoint(asyncio.Protocol):
     """The asyncio protocol of one socket, which is the source of one direction."""
 
-    __slots__ = ("_direction", "_now", "_passes", "_relay", "held", "other", "transport", "write")
+    __slots__ = (
+        "_direction",
+        "_handler",
+        "_now",
+        "_try_fast_path",
+        "opposite",
+        "pause_reasons",
+        "transport",
+        "write_to_opposite",
+    )
 
     def __init__(
-        self, handler: Between, direction: int, try_fast_path: Callable[[bytes, float], bool], now: Callable[[], float]
+        self,
+        handler: EndpointHandler,
+        direction: int,
+        try_fast_path: Callable[[bytes, float], bool],
+        now: Callable[[], float],
     ) -> None:
         """`try_fast_path` takes data and its arrival time, and returns whether the data may be forwarded at once."""
-        self._relay = handler
+        self._handler = handler
         self._direction = direction
-        self._passes = try_fast_path
+        self._try_fast_path = try_fast_path
         self._now = now
-        self.other = self
+        self.opposite = self
         """The other endpoint of the connection. The connection sets it after creating both."""
-        self.held = 0
+        self.pause_reasons = 0
         """The bit mask of the reasons for which reading is paused."""
         self.transport: asyncio.Transport | None = None
-        self.write: Callable[[bytes], None] | None = None
+        self.write_to_opposite: Callable[[bytes], None] | None = None
         """The write method of the opposite transport, or None while that is not connected."""
 
     @property
@@ -83,68 +96,73 @@ class Side(asyncio.Protocol):
         return address.removeprefix("::ffff:") if "." in address else address
 
     @property
-    def host(self) -> str | None:
+    def server_name(self) -> str | None:
         """The server name (SNI) from the client's handshake, or None if the proxy does not terminate TLS."""
         tls = None if self.transport is None else self.transport.get_extra_info("ssl_object")
-        return tls.host if isinstance(tls, Watched) else None
+        return tls.host if isinstance(tls, RejectionDetectingSSLObject) else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it.
-        prepare(self.transport)
-        self._relay.made(self._direction)
+        configure_socket(self.transport)
+        self._handler.on_connected(self._direction)
 
     def data_received(self, data: bytes) -> None:
-        write = self.write
+        write = self.write_to_opposite
         now = self._now()
-        if write is not None and self._passes(data, now):
+        if write is not None and self._try_fast_path(data, now):
             write(data)
         else:
-            self._relay.data(self._direction, data, now)
+            self._handler.on_data(self._direction, data, now)
 
     def eof_received(self) -> bool:
-        self._relay.eof(self._direction)
+        self._handler.on_eof(self._direction)
         # True keeps the socket half-open, which TLS cannot do.
-        return self.transport is not None and is_plain(self.transport)
+        return self.transport is not None and is_raw_transport(self.transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         try:
-            if not self._relay.ended:
-                self._take_rest()
+            if not self._handler.is_ended:
+                self._read_remaining()
         finally:
             self.transport = None
-            self._relay.lost(self._direction)
+            self._handler.on_disconnected(self._direction)
 
-    def _take_rest(self) -> None:
+    def _read_remaining(self) -> None:
         """Read the data left in a broken socket. If a write broke it, the last data received has not been read yet."""
-        if self.transport is None or not is_plain(self.transport):
+        if self.transport is None or not is_raw_transport(self.transport):
             return
         with contextlib.suppress(OSError):
-            while data := os.read(self.transport.get_extra_info("socket").fileno(), limits.PROXY_BUFFER):
+            while data := os.read(self.transport.get_extra_info("socket").fileno(), limits.PROXY_BUFFER_BYTES):
                 self.data_received(data)
 
     def pause_writing(self) -> None:
-        self.other.hold(WRITE)
+        self.opposite.pause(PAUSED_BY_WRITE_BUFFER)
 
     def resume_writing(self) -> None:
-        self.other.free(WRITE)
-        self.free(ANSWERS)
+        self.opposite.resume(PAUSED_BY_WRITE_BUFFER)
+        self.resume(PAUSED_BY_UNREAD_RESPONSES)
 
-    def hold(self, reason: int) -> None:
+    def pause(self, reason: int) -> None:
         """Add a reason to pause reading."""
-        previous_reasons = self.held
-        self.held = self.held | reason
+        previous_reasons = self.pause_reasons
+        self.pause_reasons = self.pause_reasons | reason
         if not previous_reasons and self.transport is not None and not self.transport.is_closing():
             self.transport.pause_reading()
 
-    def free(self, reason: int) -> None:
+    def resume(self, reason: int) -> None:
         """Remove a reason to pause, and resume reading if no other reason remains."""
-        previous_reasons = self.held
-        self.held = self.held & ~reason
-        if previous_reasons and not self.held and self.transport is not None and not self.transport.is_closing():
+        previous_reasons = self.pause_reasons
+        self.pause_reasons = self.pause_reasons & ~reason
+        if (
+            previous_reasons
+            and not self.pause_reasons
+            and self.transport is not None
+            and not self.transport.is_closing()
+        ):
             self.transport.resume_reading()
 
 
-def prepare(transport: asyncio.Transport) -> None:
+def configure_socket(transport: asyncio.Transport) -> None:
     """Enable TCP_NODELAY and keepalive, limit the write buffer, and give the socket to the unprivileged user.
 
     Some services ask the kernel which user owns a local connection. A connection that carries the traffic of arbitrary
@@ -154,11 +172,11 @@ def prepare(transport: asyncio.Transport) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     with contextlib.suppress(OSError):  # Only root can change the owner.
-        os.fchown(sock.fileno(), USER, USER)
-    transport.set_write_buffer_limits(high=limits.PROXY_BUFFER)
+        os.fchown(sock.fileno(), SANDBOX_UID, SANDBOX_UID)
+    transport.set_write_buffer_limits(high=limits.PROXY_BUFFER_BYTES)
 
 
-def is_plain(transport: asyncio.Transport) -> bool:
+def is_raw_transport(transport: asyncio.Transport) -> bool:
     """Return whether the transport delivers the socket's bytes unchanged, without TLS or address rewriting."""
     return transport.get_extra_info("sslcontext") is None and not transport.get_extra_info("rewritten")
 
@@ -166,4 +184,4 @@ def is_plain(transport: asyncio.Transport) -> bool:
 def reset_on_close(transport: asyncio.Transport) -> None:
     """Make the socket send a TCP reset when it is closed."""
     with contextlib.suppress(OSError):
-        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)

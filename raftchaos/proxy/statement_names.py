@@ -10,9 +10,9 @@ import re
 from functools import lru_cache
 from typing import Final
 
-from raftchaos.core.measures.operations import REST
+from raftchaos.core.measures.operations import OTHER_OPERATIONS
 
-_OF_TABLES: Final = {
+_KEYWORD_BEFORE_TABLE: Final = {
     b"select": b"from",
     b"delete": b"from",
     b"insert": b"into",
@@ -21,44 +21,44 @@ _OF_TABLES: Final = {
     **dict.fromkeys((b"update", b"copy", b"call", b"truncate", b"lock"), b""),
 }
 """The verbs that act on a table, each with the keyword that precedes the table's name, if any."""
-_VERBS: Final = frozenset(
+_VERBS_WITHOUT_TABLE: Final = frozenset(
     b"abort alter analyze begin checkpoint close commit create deallocate declare describe discard do drop end execute"
     b" explain fetch flush grant kill listen load move notify prepare refresh reindex release reset revoke rollback"
     b" savepoint set show start table unlisten unlock use vacuum values xa".split()
 )
 _MODIFIERS: Final = frozenset((b"only", b"table", b"tables", b"ignore", b"low_priority", b"lateral"))
-_UNREAD: Final = {
+_IGNORED_TEXT: Final = {
     False: re.compile(rb"/\*.*?(?:\*/|\Z)|--[^\n]*|(?:'|\$(?!\d)).*", re.DOTALL),
     True: re.compile(rb"/\*.*?(?:\*/|\Z)|(?:--|#)[^\n]*|['\"].*", re.DOTALL),
 }
 """Comments, and everything from the first literal onward. The key says whether double quotes delimit literals."""
 _TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
-_TABLE: Final = re.compile(rb"[a-z_][\w.]{0,62}")
-_NUMBER: Final = re.compile(rb"\d{3,}")  # Usually identifies a partition or a tenant.
+_TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
+_LONG_NUMBER: Final = re.compile(rb"\d{3,}")  # Usually identifies a partition or a tenant.
 
 
-def name_of(statement: bytes, *, mysql: bool = False) -> str:
-    """Return the name of a statement, which may be truncated, or `REST` if its verb is unknown.
+def statement_name(statement: bytes, *, mysql: bool = False) -> str:
+    """Return the name of a statement, which may be truncated, or `OTHER_OPERATIONS` if its verb is unknown.
 
     Args:
         mysql: Whether to use MySQL's syntax for comments and literals.
     """
     # Statements that differ only in the values they compare share this prefix, and thus one cache entry.
-    name = _name(statement.partition(b"=")[0], mysql)
-    return name if " " in name else _name(statement, mysql)
+    name = _parse_name(statement.partition(b"=")[0], mysql)
+    return name if " " in name else _parse_name(statement, mysql)
 
 
 @lru_cache(maxsize=512)
-def _name(statement: bytes, mysql: bool) -> str:
+def _parse_name(statement: bytes, mysql: bool) -> str:
     verb = b""
     depth = 0
     awaited_keyword = b""
-    for index, token in enumerate(_TOKEN.finditer(_UNREAD[mysql].sub(b" ", statement))):
+    for index, token in enumerate(_TOKEN.finditer(_IGNORED_TEXT[mysql].sub(b" ", statement))):
         word = token[0].lower()
         if verb and not depth and not awaited_keyword and word not in _MODIFIERS:
             # This word is in the position of the table's name.
             table = word.translate(None, b'"`')
-            return (verb + b" " + _NUMBER.sub(b"N", table) if _TABLE.fullmatch(table) else verb).decode()
+            return (verb + b" " + _LONG_NUMBER.sub(b"N", table) if _TABLE_NAME.fullmatch(table) else verb).decode()
         if word in (b"(", b")"):
             depth += 1 if word == b"(" else -1
         elif word == b";" and verb:
@@ -67,9 +67,9 @@ def _name(statement: bytes, mysql: bool) -> str:
             continue
         elif verb:
             awaited_keyword = b"" if word == awaited_keyword else awaited_keyword
-        elif word in _OF_TABLES:
+        elif word in _KEYWORD_BEFORE_TABLE:
             verb = word
-            awaited_keyword = _OF_TABLES[word]
+            awaited_keyword = _KEYWORD_BEFORE_TABLE[word]
         elif not index and word != b"with":
-            return word.decode() if word in _VERBS else REST
-    return verb.decode() or REST
+            return word.decode() if word in _VERBS_WITHOUT_TABLE else OTHER_OPERATIONS
+    return verb.decode() or OTHER_OPERATIONS

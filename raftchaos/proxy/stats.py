@@ -11,10 +11,10 @@ of client data and server data counts as one exchange.
 from __future__ import annotations
 
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.proxy.counts import Counts
+from raftchaos.proxy.counts import SecondCounters
 
 
-class Stats:
+class ProxyCounters:
     """The totals of one proxy since the process started. Only `active`, the number of open connections, is a gauge."""
 
     __slots__ = (
@@ -22,18 +22,18 @@ class Stats:
         "bytes_down",
         "bytes_up",
         "connections",
-        "counts",
+        "current_second",
         "distrusted",
         "refused",
         "requests",
         "tls",
         "unread",
-        "unsent",
+        "unsent_bytes",
         "upstream_errors",
     )
 
-    def __init__(self, counts: Counts | None = None) -> None:
-        self.counts = counts or Counts()
+    def __init__(self, counts: SecondCounters | None = None) -> None:
+        self.current_second = counts or SecondCounters()
         """The outcomes of the requests that ended in the current second."""
         self.connections = 0
         self.active = 0
@@ -48,12 +48,12 @@ class Stats:
         self.bytes_up = 0
         self.bytes_down = 0
         self.upstream_errors = 0
-        self.unsent = [0, 0]
+        self.unsent_bytes = [0, 0]
         """The number of bytes that faults are holding or have dropped, by direction."""
 
     def report(self) -> ProxyStatistics:
         """Return a snapshot of the counters."""
-        unsent_up, unsent_down = self.unsent
+        unsent_up, unsent_down = self.unsent_bytes
         return ProxyStatistics(
             connections=self.connections,
             active=self.active,

@@ -19,13 +19,13 @@ from raftchaos import limits
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused
-from raftchaos.proxy.effects import Effects, merged
-from raftchaos.proxy.schedule import Schedule, schedule_of
-from raftchaos.proxy.toxic import Fault
+from raftchaos.proxy.effects import Effects, merge_effects
+from raftchaos.proxy.schedule import PulseSchedule, pulse_schedule
+from raftchaos.proxy.toxic import TrafficFault
 
-_PROXY_RUNS_REMEMBERED: Final = 10_000  # A late request cannot inject one of these ended faults again.
+_MAX_ENDED_KEYS: Final = 10_000  # A late request cannot inject one of these ended faults again.
 
-_LEAVING: Final = ""
+_REPLACED_KEY: Final = ""
 """The temporary key of a fault that is being replaced, while its successor starts."""
 
 
@@ -34,13 +34,13 @@ class ActiveFault:
     """An entry of the fault table."""
 
     spec: FaultSpec
-    fault: Fault
-    schedule: Schedule | None = None
+    fault: TrafficFault
+    schedule: PulseSchedule | None = None
     """The schedule of the fault's pulse, or None if the fault is always on."""
 
-    def on(self, now: float) -> bool:
+    def is_on(self, now: float) -> bool:
         """Return whether the fault is switched on at this time."""
-        return self.schedule is None or self.schedule.on(now)
+        return self.schedule is None or self.schedule.is_on(now)
 
 
 class FaultTable:
@@ -48,10 +48,10 @@ class FaultTable:
 
     def __init__(
         self,
-        fault_classes: Mapping[str, type[Fault]],
+        fault_classes: Mapping[str, type[TrafficFault]],
         on_change: Callable[[str], None],
         delays: LogHistogram | None = None,
-        bind_to_proxy: Callable[[Fault, str], None] = lambda fault, proxy: None,
+        bind_to_proxy: Callable[[TrafficFault, str], None] = lambda fault, proxy: None,
     ) -> None:
         """Create an empty table.
 
@@ -61,34 +61,34 @@ class FaultTable:
             delays: The histogram in which all faults record their delays, in milliseconds.
             bind_to_proxy: Called with each new fault and the name of its proxy. It may raise ValueError.
         """
-        self._place = bind_to_proxy
+        self._bind_to_proxy = bind_to_proxy
         self._delays = delays or LogHistogram()
-        self._catalogue = fault_classes
+        self._fault_classes = fault_classes
         self._on_change = on_change
         self._active: dict[str, ActiveFault] = {}
-        self._over: dict[str, None] = {}  # This is an ordered set, oldest first.
-        self._effects: dict[str, Effects] = {}  # The oldest entry comes first.
+        self._ended_keys: dict[str, None] = {}  # This is an ordered set, oldest first.
+        self._ended_effects: dict[str, Effects] = {}  # The oldest entry comes first.
         self._lease_ends = dict.fromkeys(LEASES, 0.0)  # A lease that was never granted ends at 0.
-        self.next_end = math.inf
+        self.next_expiry = math.inf
         """The earliest end of a lease on which an active fault depends."""
 
     # ---- Queries
 
-    def faults(self, proxy: str, now: float) -> list[Fault]:
+    def faults_on(self, proxy: str, now: float) -> list[TrafficFault]:
         """Return the faults that are switched on at a proxy, sorted by `order` and then by time of injection."""
-        faults = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.on(now)]
-        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.parts(now)]
+        faults = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.is_on(now)]
+        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.active_parts(now)]
 
-    def of_run(self, key_prefix: str) -> list[ActiveFault]:
+    def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
         """Return the active faults whose keys are `<key_prefix>@<proxy>`."""
         return [active for key, active in self._active.items() if key == f"{key_prefix}@{active.spec.proxy}"]
 
-    def switches(self, now: float) -> dict[str, float]:
+    def next_switches(self, now: float) -> dict[str, float]:
         """Return, by proxy, the next time at which a pulse switches or a global fault of an exploration ends."""
         switch_times: dict[str, float] = {}
         for active in self._active.values():
             proxy = active.spec.proxy
-            switch_at = (active.schedule or active.fault).next_switch(now)
+            switch_at = (active.schedule or active.fault).next_switch_at(now)
             if switch_at != math.inf:
                 switch_times[proxy] = min(switch_at, switch_times.get(proxy, switch_at))
         return switch_times
@@ -97,18 +97,18 @@ class FaultTable:
         """Return the sorted keys of the active faults."""
         return sorted(self._active)
 
-    def active(self) -> dict[str, tuple[str, str]]:
+    def active_keys(self) -> dict[str, tuple[str, str]]:
         """Return the type and the proxy of each fault by key, including pulses that are currently off."""
         return {key: (active.spec.fault, active.spec.proxy) for key, active in self._active.items()}
 
     def effects(self) -> dict[str, Effects]:
         """Return the effects of all active and ended faults, by key."""
-        return {key: self.effect(key) for key in {**self._effects, **self._active}}
+        return {key: self.effect(key) for key in {**self._ended_effects, **self._active}}
 
     def effect(self, key: str) -> Effects:
         """Return the effect of one fault, which is empty if the key is unknown."""
         active = self._active.get(key)
-        return merged([self._effects.get(key, {}), active.fault.effect.report() if active else {}])
+        return merge_effects([self._ended_effects.get(key, {}), active.fault.effect.report() if active else {}])
 
     # ---- Leases
 
@@ -119,16 +119,16 @@ class FaultTable:
 
     def expire(self, now: float) -> bool:
         """End the faults whose lease has expired, and return whether there were any."""
-        if now < self.next_end:
+        if now < self.next_expiry:
             return False
         self._end([key for key, active in self._active.items() if self._lease_ends[active.spec.lease] <= now])
         return True
 
-    def take_lease(self, end: float, now: float, lease: str = NODE_LEASE) -> None:
+    def extend_lease(self, end: float, now: float, lease: str = NODE_LEASE) -> None:
         """Extend a lease. If it has already expired, its faults end first."""
         self.expire(now)
         self._lease_ends[lease] = max(self._lease_ends[lease], end)
-        self._find_next_end()
+        self._update_next_expiry()
 
     # ---- Changes
 
@@ -142,10 +142,10 @@ class FaultTable:
             FaultRefused: The fault cannot be injected. An existing fault with its key then stays active.
         """
         self._check_lease(spec, now)
-        self.take_lease(spec.lease_end, now, spec.lease)
+        self.extend_lease(spec.lease_end, now, spec.lease)
         self._begin(spec, set(proxies), now)
 
-    def replace(self, specs: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
+    def replace_all(self, specs: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
         """Make these the only active faults. Those that are already active continue unchanged.
 
         Return the reason for each fault that could not be injected, by key.
@@ -158,7 +158,7 @@ class FaultTable:
         for spec in specs:
             try:
                 self._check_lease(spec, now)
-                self.take_lease(spec.lease_end, now, spec.lease)
+                self.extend_lease(spec.lease_end, now, spec.lease)
                 self._begin(spec, proxy_names, now)
             except FaultRefused as error:
                 refused[spec.key] = str(error)
@@ -168,14 +168,14 @@ class FaultTable:
         """End faults permanently, so that a late request cannot inject them again. Return their effects."""
         self._end(self._active.keys() & set(keys))
         for key in keys:
-            self._remember(key)
-        return {key: self._effects.get(key, {}) for key in keys}
+            self._mark_ended(key)
+        return {key: self._ended_effects.get(key, {}) for key in keys}
 
     def forget(self, key: str) -> None:
         """Discard the effect of an ended fault."""
-        self._effects.pop(key, None)
+        self._ended_effects.pop(key, None)
 
-    def proxy_removed(self, proxy: str) -> None:
+    def on_proxy_removed(self, proxy: str) -> None:
         """End the faults of a removed proxy."""
         self._end([key for key, active in self._active.items() if active.spec.proxy == proxy], permanently=False)
 
@@ -188,55 +188,55 @@ class FaultTable:
     def _begin(self, spec: FaultSpec, proxies: set[str], now: float) -> None:
         key = spec.key
         previous = self._active.get(key)
-        if previous is not None and previous.spec.same_fault(spec):
+        if previous is not None and previous.spec.is_same_fault(spec):
             return
-        if spec.key in self._over:
+        if spec.key in self._ended_keys:
             raise FaultRefused(f"{spec.key} is over; a fault does not begin twice")
         if spec.proxy not in proxies:
             raise FaultRefused(f"there is no proxy {spec.proxy!r} on this node")
-        fault_class = self._catalogue.get(spec.fault)
+        fault_class = self._fault_classes.get(spec.fault)
         if fault_class is None:
-            known_types = ", ".join(sorted(self._catalogue))
+            known_types = ", ".join(sorted(self._fault_classes))
             raise FaultRefused(f"{spec.fault!r} is not a proxy fault, expected one of {known_types}")
         try:
-            fault = fault_class.read(spec.parameters, spec.seed)
-            self._place(fault, spec.proxy)
+            fault = fault_class.from_parameters(spec.parameters, spec.seed)
+            self._bind_to_proxy(fault, spec.proxy)
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays = self._delays
-        fault.spares = spec.spares
+        fault.spared_probes = spec.spares
         # The old fault ends after the new one has started, and hands it its queued data.
         if previous is not None:
-            previous.fault.replaced()
-            self._active[_LEAVING] = self._active.pop(key)
-        self._active[key] = ActiveFault(spec, fault, schedule_of(fault.pulse, spec.began or now))
-        self._find_next_end()
+            previous.fault.on_replaced()
+            self._active[_REPLACED_KEY] = self._active.pop(key)
+        self._active[key] = ActiveFault(spec, fault, pulse_schedule(fault.pulse, spec.began or now))
+        self._update_next_expiry()
         try:
             self._on_change(spec.proxy)
         finally:
             if previous is not None:
-                self._end([_LEAVING], permanently=False)
+                self._end([_REPLACED_KEY], permanently=False)
 
     def _end(self, keys: Collection[str], *, permanently: bool = True) -> None:
         ended = [self._active.pop(key) for key in keys]
-        self._find_next_end()
+        self._update_next_expiry()
         for proxy in sorted({active.spec.proxy for active in ended}):
             # This precedes reading the effects, so that data released now still counts.
             self._on_change(proxy)
         for active in ended:
             key = active.spec.key
-            self._effects[key] = merged([self._effects.pop(key, {}), active.fault.effect.report()])
+            self._ended_effects[key] = merge_effects([self._ended_effects.pop(key, {}), active.fault.effect.report()])
             if permanently:
-                self._remember(key)
-        while len(self._effects) > limits.PROXY_EFFECTS:
-            del self._effects[next(iter(self._effects))]
+                self._mark_ended(key)
+        while len(self._ended_effects) > limits.MAX_RETAINED_EFFECTS:
+            del self._ended_effects[next(iter(self._ended_effects))]
 
-    def _find_next_end(self) -> None:
+    def _update_next_expiry(self) -> None:
         ends = {self._lease_ends[active.spec.lease] for active in self._active.values()}
-        self.next_end = min(ends, default=math.inf)
+        self.next_expiry = min(ends, default=math.inf)
 
-    def _remember(self, key: str) -> None:
-        self._over.pop(key, None)
-        self._over[key] = None
-        while len(self._over) > _PROXY_RUNS_REMEMBERED:
-            del self._over[next(iter(self._over))]
+    def _mark_ended(self, key: str) -> None:
+        self._ended_keys.pop(key, None)
+        self._ended_keys[key] = None
+        while len(self._ended_keys) > _MAX_ENDED_KEYS:
+            del self._ended_keys[next(iter(self._ended_keys))]

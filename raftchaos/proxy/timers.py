@@ -15,17 +15,17 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-_PROXY_STALE_TIMERS: Final = 1_000  # Beyond this, the heap is compacted once half of it is canceled.
-_APART: Final = 0.00025  # A busy process then handles many timers in one wake-up.
+_COMPACTION_THRESHOLD: Final = 1_000  # Beyond this, the heap is compacted once half of it is canceled.
+_MIN_FIRE_INTERVAL_SECONDS: Final = 0.00025  # A busy process then handles many timers in one wake-up.
 
 log = logging.getLogger("raftchaos.proxy")
-_BOOTTIME = 7
-_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
-_ABSOLUTE = 1
+_CLOCK_BOOTTIME = 7
+_TIMERFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
+_TFD_TIMER_ABSTIME = 1
 _NEVER = float("inf")
 
 
-class _Spec(ctypes.Structure):
+class _Itimerspec(ctypes.Structure):
     """The C `struct itimerspec`: a repeat interval, which is not used, and an expiration time."""
 
     _fields_ = (
@@ -36,85 +36,85 @@ class _Spec(ctypes.Structure):
     )
 
 
-class Entry:
+class ScheduledTimer:
     """A scheduled callback. `callback` becomes None when the timer fires or is canceled."""
 
-    __slots__ = ("at", "wake")
+    __slots__ = ("at", "callback")
 
     def __init__(self, at: float, callback: Callable[[float], None] | None) -> None:
         self.at = at
-        self.wake = callback
+        self.callback = callback
 
 
-class Timers:
+class TimerHeap:
     """The timers of all connections of the process."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         """Create the timerfd. `now` returns CLOCK_BOOTTIME seconds. Raises OSError if no descriptor is free."""
         self._now = now
-        self._entries: list[tuple[float, int, Entry]] = []  # The sequence number breaks ties.
-        self._stale = 0
-        self._numbers = itertools.count()
-        self._armed = _NEVER
-        self._rested = _APART  # This must not be 0, which would disarm the timerfd.
-        self._spec = _Spec()
-        self._pointer = ctypes.byref(self._spec)
+        self._heap: list[tuple[float, int, ScheduledTimer]] = []  # The sequence number breaks ties.
+        self._canceled_count = 0
+        self._sequence = itertools.count()
+        self._armed_at = _NEVER
+        self._earliest_fire_at = _MIN_FIRE_INTERVAL_SECONDS  # This must not be 0, which would disarm the timerfd.
+        self._spec = _Itimerspec()
+        self._spec_pointer = ctypes.byref(self._spec)
         self._libc = ctypes.CDLL(None, use_errno=True)
-        self._fd = self._libc.timerfd_create(_BOOTTIME, _FLAGS)
+        self._fd = self._libc.timerfd_create(_CLOCK_BOOTTIME, _TIMERFD_FLAGS)
         if self._fd < 0:
             raise OSError(ctypes.get_errno(), "cannot create a kernel timer")
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._fd, self._fire)
 
-    def set(self, at: float, callback: Callable[[float], None]) -> Entry:
+    def call_at(self, at: float, callback: Callable[[float], None]) -> ScheduledTimer:
         """Call `callback` with the current time at `at` or slightly later. Return a handle for `cancel`."""
-        timer = Entry(at, callback)
-        heapq.heappush(self._entries, (at, next(self._numbers), timer))
-        if at < self._armed and self._rested < self._armed:
+        timer = ScheduledTimer(at, callback)
+        heapq.heappush(self._heap, (at, next(self._sequence), timer))
+        if at < self._armed_at and self._earliest_fire_at < self._armed_at:
             self._arm(at)
         return timer
 
-    def cancel(self, timer: Entry) -> None:
+    def cancel(self, timer: ScheduledTimer) -> None:
         """Cancel a timer. Idempotent."""
-        if timer.wake is None:
+        if timer.callback is None:
             return
-        timer.wake = None
-        self._stale += 1
-        if self._stale > _PROXY_STALE_TIMERS and self._stale > len(self._entries) // 2:
-            self._entries = [entry for entry in self._entries if entry[2].wake is not None]
-            heapq.heapify(self._entries)
-            self._stale = 0
+        timer.callback = None
+        self._canceled_count += 1
+        if self._canceled_count > _COMPACTION_THRESHOLD and self._canceled_count > len(self._heap) // 2:
+            self._heap = [entry for entry in self._heap if entry[2].callback is not None]
+            heapq.heapify(self._heap)
+            self._canceled_count = 0
 
     def close(self) -> None:
         """Close the timerfd and discard all timers."""
         self._loop.remove_reader(self._fd)
         os.close(self._fd)
-        self._entries.clear()
+        self._heap.clear()
 
     def _arm(self, at: float) -> None:
         """Set the timerfd. This also clears its expired state, so it never has to be read."""
-        self._armed = at = max(at, self._rested)
+        self._armed_at = at = max(at, self._earliest_fire_at)
         seconds, fraction = (0.0, 0.0) if at == _NEVER else divmod(at, 1)
         self._spec.seconds = int(seconds)
         self._spec.nanoseconds = int(fraction * 1e9)
-        self._libc.timerfd_settime(self._fd, _ABSOLUTE, self._pointer, None)
+        self._libc.timerfd_settime(self._fd, _TFD_TIMER_ABSTIME, self._spec_pointer, None)
 
     def _fire(self) -> None:
         now = self._now()
         # This keeps `call_at` from arming the timerfd while the callbacks run.
-        self._armed = 0.0
-        self._rested = now + _APART
-        due_timers: list[Entry] = []
-        while self._entries and self._entries[0][0] <= now:
-            due_timers.append(heapq.heappop(self._entries)[2])
+        self._armed_at = 0.0
+        self._earliest_fire_at = now + _MIN_FIRE_INTERVAL_SECONDS
+        due_timers: list[ScheduledTimer] = []
+        while self._heap and self._heap[0][0] <= now:
+            due_timers.append(heapq.heappop(self._heap)[2])
         for timer in due_timers:
-            callback = timer.wake
-            timer.wake = None
+            callback = timer.callback
+            timer.callback = None
             if callback is None:
-                self._stale -= 1
+                self._canceled_count -= 1
                 continue
             try:
                 callback(self._now())
             except Exception:  # A bug on one connection must not block the other timers.
                 log.exception("a connection could not be woken")
-        self._arm(self._entries[0][0] if self._entries else _NEVER)
+        self._arm(self._heap[0][0] if self._heap else _NEVER)

@@ -24,21 +24,21 @@ from raftchaos.core.proxied import ProxySpec
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
 _CLONE_NEWNET: Final = 0x4000_0000
-_ORIGINAL: Final = 80
+_SO_ORIGINAL_DST: Final = 80
 """The socket option for the destination before NAT (linux/netfilter_ipv4.h). IPv6 uses the same number."""
 _SOCKADDR_IN_BYTES: Final = 16
 _SOCKADDR_IN6_BYTES: Final = 28
 
-Check = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
+AddressCheck = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
 """A function that vets resolved addresses before any is used. It raises OSError to forbid them."""
 
 
-async def reach(
+async def connect_by_name(
     protocol_factory: Callable[[], asyncio.Protocol],
     host: str,
     port: int,
     tls: ssl.SSLContext | None = None,
-    check: Check | None = None,
+    check: AddressCheck | None = None,
 ) -> None:
     """Resolve a host and connect to it. With `tls`, the service's certificate must match `host`.
 
@@ -46,21 +46,21 @@ async def reach(
         OSError: The name cannot be resolved, `check` forbids it, or no address is reachable.
         TimeoutError: All attempts together took longer than `limits.PROXY_CONNECT`.
     """
-    async with asyncio.timeout(limits.PROXY_CONNECT):
+    async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
         addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         if check is not None:
             await check(addresses)
         await connect(protocol_factory, addresses, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
-async def socket_to(host: str, port: int) -> socket.socket:
+async def open_socket(host: str, port: int) -> socket.socket:
     """Return a connected socket that the event loop does not manage. Raises the same errors as `connect_by_name`."""
-    async with asyncio.timeout(limits.PROXY_CONNECT):
+    async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
         addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        return await start_connection(addresses, happy_eyeballs_delay=limits.PROXY_NEXT_ADDRESS)
+        return await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
 
 
-async def pass_on(
+async def connect_transparently(
     protocol_factory: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
 ) -> None:
     """Connect to the original destination of a client in a pod. With `tls`, the certificate must match the upstream.
@@ -68,16 +68,16 @@ async def pass_on(
     Raises OSError or TimeoutError if that fails.
     """
     host, port, _ = parse_service(spec.upstream)
-    sock = await onward(client, port, outgoing=bool(spec.calls_of))
+    sock = await open_original_destination(client, port, outgoing=bool(spec.calls_of))
     try:
-        async with asyncio.timeout(limits.PROXY_CONNECT):
-            await _over(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
+        async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
+            await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
     except BaseException:
         sock.close()
         raise
 
 
-async def onward(client: socket.socket, port: int, *, outgoing: bool) -> socket.socket:
+async def open_original_destination(client: socket.socket, port: int, *, outgoing: bool) -> socket.socket:
     """Return a socket that is connected to the original destination of a redirected client.
 
     Args:
@@ -90,15 +90,15 @@ async def onward(client: socket.socket, port: int, *, outgoing: bool) -> socket.
         OSError: The destination is unreachable, or the client connected to the proxy's own port.
         TimeoutError: Connecting took longer than `limits.PROXY_CONNECT`.
     """
-    destination = _before_nat(client) if outgoing else client.getsockname()
+    destination = _destination_before_nat(client) if outgoing else client.getsockname()
     if destination[1] != port:  # The proxy would connect to itself in an endless loop.
         raise ConnectionRefusedError("the client has called the proxy's own port")
-    sock = _beside(client)
+    sock = _socket_in_namespace_of(client)
     try:
         sock.setblocking(False)
         if outgoing:  # The redirect rules exempt sockets that have the listening socket's mark.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, client.getsockopt(socket.SOL_SOCKET, socket.SO_MARK))
-        async with asyncio.timeout(limits.PROXY_CONNECT):
+        async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await asyncio.get_running_loop().sock_connect(sock, destination)
     except BaseException:
         sock.close()
@@ -106,18 +106,18 @@ async def onward(client: socket.socket, port: int, *, outgoing: bool) -> socket.
     return sock
 
 
-def _before_nat(client: socket.socket) -> tuple[str, int]:
+def _destination_before_nat(client: socket.socket) -> tuple[str, int]:
     """Return the address to which a client connected before NAT, in the family of its socket. Raises OSError."""
     # NAT redirects IPv4 clients to 127.x.x.x, which a dual-stack socket reports with the prefix "::ffff:".
     mapped_prefix, ipv4_loopback, _ = client.getsockname()[0].partition("127.")
     if not ipv4_loopback:
-        sockaddr = client.getsockopt(socket.IPPROTO_IPV6, _ORIGINAL, _SOCKADDR_IN6_BYTES)
+        sockaddr = client.getsockopt(socket.IPPROTO_IPV6, _SO_ORIGINAL_DST, _SOCKADDR_IN6_BYTES)
         return socket.inet_ntop(socket.AF_INET6, sockaddr[8:24]), int.from_bytes(sockaddr[2:4])
-    sockaddr = client.getsockopt(socket.IPPROTO_IP, _ORIGINAL, _SOCKADDR_IN_BYTES)
+    sockaddr = client.getsockopt(socket.IPPROTO_IP, _SO_ORIGINAL_DST, _SOCKADDR_IN_BYTES)
     return mapped_prefix + socket.inet_ntoa(sockaddr[4:8]), int.from_bytes(sockaddr[2:4])
 
 
-def _beside(other: socket.socket) -> socket.socket:
+def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
     """Create a socket in the network namespace of another socket, by entering it briefly. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
     target_namespace = fcntl.ioctl(other.fileno(), _SIOCGSKNS)
@@ -147,11 +147,11 @@ async def connect(
     if len(addresses) == 1:
         await loop.create_connection(protocol_factory, *addresses[0][4][:2], **tls)
         return
-    sock = await start_connection(addresses, happy_eyeballs_delay=limits.PROXY_NEXT_ADDRESS)
-    await _over(protocol_factory, sock, **tls)
+    sock = await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
+    await _attach_to_loop(protocol_factory, sock, **tls)
 
 
-async def _over(protocol_factory: Callable[[], asyncio.Protocol], sock: socket.socket, **tls: Any) -> None:
+async def _attach_to_loop(protocol_factory: Callable[[], asyncio.Protocol], sock: socket.socket, **tls: Any) -> None:
     """Hand a connected socket to the event loop."""
     loop = asyncio.get_running_loop()
     await loop.create_connection(protocol_factory, sock=sock, **tls)

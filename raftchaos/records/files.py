@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from raftchaos.errors import MachineUnusable
-from raftchaos.files import corrupt, read_regular, write_atomically
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.files import corruption_error, read_regular_file, write_atomically
 from raftchaos.records import sealed
 from raftchaos.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.records.record import unpack
@@ -34,12 +34,12 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise MachineUnusable(f"cannot read {path}: {error.strerror}") from error
+        raise HostEnvironmentError(f"cannot read {path}: {error.strerror}") from error
     file_format.check_version(data, path)
     try:
         return unpack(sealed.unseal(file_format.header, data), value_type)
     except ValueError as error:
-        raise corrupt(path, str(error)) from error
+        raise corruption_error(path, str(error)) from error
 
 
 def check_format_versions(data_dir: Path) -> None:
@@ -51,7 +51,7 @@ def check_format_versions(data_dir: Path) -> None:
     for pattern, file_format in DATA_DIRECTORY_FILES.items():
         for path in sorted(data_dir.glob(pattern)):
             try:
-                header = read_regular(path, MAX_HEADER_BYTES)
+                header = read_regular_file(path, MAX_HEADER_BYTES)
             except OSError:
                 continue
             file_format.check_version(header, path)

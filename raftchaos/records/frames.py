@@ -6,30 +6,30 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from raftchaos.records.record import Record, pack, unpack
-from raftchaos.records.wire import BadFrame, Frames, frame
+from raftchaos.records.wire import FrameDecoder, FrameError, frame
 
 T = TypeVar("T")
 
 
-def framed(message: Record) -> bytes:
+def encode_frame(message: Record) -> bytes:
     """Encode a record as a length-prefixed frame."""
     return frame(pack(message))
 
 
-def listener(message_type: type[T], on_message: Callable[[T], None], max_bytes: int) -> Callable[[bytes], None]:
+def frame_receiver(message_type: type[T], on_message: Callable[[T], None], max_bytes: int) -> Callable[[bytes], None]:
     """Return a function that consumes a byte stream and calls `on_message` for each complete message.
 
     That function raises FrameError if a message is not a valid `message_type` or exceeds `max_bytes`.
     """
-    decoder = Frames(max_bytes)
+    decoder = FrameDecoder(max_bytes)
 
     def on_data(data: bytes) -> None:
         decoder.feed(data)
-        while (body := decoder.take()) is not None:
+        while (body := decoder.next_frame()) is not None:
             try:
                 message = unpack(body, message_type)
             except ValueError as error:
-                raise BadFrame(f"no message: {error}") from None
+                raise FrameError(f"no message: {error}") from None
             on_message(message)
 
     return on_data

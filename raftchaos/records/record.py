@@ -12,13 +12,13 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import Meta
 
-INTEGER: Final = 2**63 - 1
+MAX_INT64: Final = 2**63 - 1
 """The largest signed 64-bit integer. Databases and JSON parsers cannot be relied on for larger ones."""
-_FLOAT: Final = 1.7976931348623157e308
+_MAX_FLOAT: Final = 1.7976931348623157e308
 
-Integer = Annotated[int, Meta(ge=-INTEGER - 1, le=INTEGER)]
-Count = Annotated[int, Meta(ge=0, le=INTEGER)]
-Finite = Annotated[float, Meta(ge=-_FLOAT, le=_FLOAT)]
+Integer = Annotated[int, Meta(ge=-MAX_INT64 - 1, le=MAX_INT64)]
+Count = Annotated[int, Meta(ge=0, le=MAX_INT64)]
+Finite = Annotated[float, Meta(ge=-_MAX_FLOAT, le=_MAX_FLOAT)]
 
 T = TypeVar("T")
 
@@ -34,7 +34,7 @@ Text = Annotated[str, Meta(max_length=4 * 1024)]
 Texts = Annotated[tuple[Text, ...], Meta(max_length=1_000)]
 
 
-class Message(msgspec.Struct, frozen=True, rename="camel", tag=True):
+class PeerMessage(msgspec.Struct, frozen=True, rename="camel", tag=True):
     """The base class of messages between the agents of different peers. Fields from other releases are ignored."""
 
 
@@ -75,7 +75,7 @@ def is_plain(value: Any, depth: int) -> bool:
     if value is None or isinstance(value, bool | str):
         return True
     if isinstance(value, int):
-        return -INTEGER - 1 <= value <= INTEGER
+        return -MAX_INT64 - 1 <= value <= MAX_INT64
     if isinstance(value, float):
         return math.isfinite(value)
     if depth <= 0:

@@ -16,20 +16,20 @@ import zlib
 from collections.abc import Iterator
 from typing import Final
 
-_HEAD: Final = struct.Struct("<II")
-_CHECK: Final = struct.Struct("<I")
-_BODY: Final = _HEAD.size + _CHECK.size
-_ZEROS: Final = 16  # This many zero bytes at the end of a file indicate a torn write rather than corruption.
-_SECTOR: Final = 512  # A disk writes a sector atomically.
+_RECORD_HEAD: Final = struct.Struct("<II")
+_HEAD_CHECKSUM: Final = struct.Struct("<I")
+_BODY_OFFSET: Final = _RECORD_HEAD.size + _HEAD_CHECKSUM.size
+_TORN_WRITE_ZEROS: Final = 16  # This many zero bytes at the end of a file indicate a torn write rather than corruption.
+_SECTOR_BYTES: Final = 512  # A disk writes a sector atomically.
 
 
-def record(body: bytes) -> bytes:
+def encode_record(body: bytes) -> bytes:
     """Prefix a body with its length and checksums."""
-    head = _HEAD.pack(len(body), zlib.crc32(body))
-    return head + _CHECK.pack(zlib.crc32(head)) + body
+    head = _RECORD_HEAD.pack(len(body), zlib.crc32(body))
+    return head + _HEAD_CHECKSUM.pack(zlib.crc32(head)) + body
 
 
-def records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
+def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
     """Yield the end offset in the file and the body of each complete record.
 
     Iteration stops before an incomplete last record, which a crash of the process or the machine leaves behind.
@@ -44,12 +44,12 @@ def records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
     size = len(data)
     offset = 0
     nonzero_end = len(data.rstrip(b"\0"))
-    torn_write_boundary = max(size - _ZEROS, (start + size - 1) // _SECTOR * _SECTOR - start)
+    torn_write_boundary = max(size - _TORN_WRITE_ZEROS, (start + size - 1) // _SECTOR_BYTES * _SECTOR_BYTES - start)
     while offset < size:
-        end = body_offset = offset + _BODY
-        head = data[offset : offset + _HEAD.size]
-        if body_offset <= size and _CHECK.unpack_from(data, offset + _HEAD.size)[0] == zlib.crc32(head):
-            length, checksum = _HEAD.unpack(head)
+        end = body_offset = offset + _BODY_OFFSET
+        head = data[offset : offset + _RECORD_HEAD.size]
+        if body_offset <= size and _HEAD_CHECKSUM.unpack_from(data, offset + _RECORD_HEAD.size)[0] == zlib.crc32(head):
+            length, checksum = _RECORD_HEAD.unpack(head)
             end += length
             body = data[body_offset:end]
             if end <= size and zlib.crc32(body) == checksum:
@@ -66,7 +66,7 @@ def records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
 
 def seal(header: bytes, body: bytes) -> bytes:
     """Return the content of a sealed file: the header line, followed by the body as one record."""
-    return header + record(body)
+    return header + encode_record(body)
 
 
 def unseal(header: bytes, data: bytes) -> bytes:
@@ -74,11 +74,13 @@ def unseal(header: bytes, data: bytes) -> bytes:
     offset = len(header)
     if data[:offset] != header:
         raise ValueError(f"it begins with {data[:offset]!r}, expected {header!r}")
-    head = data[offset : offset + _HEAD.size]
-    body = data[offset + _BODY :]
-    if len(data) < offset + _BODY or _CHECK.unpack_from(data, offset + _HEAD.size)[0] != zlib.crc32(head):
+    head = data[offset : offset + _RECORD_HEAD.size]
+    body = data[offset + _BODY_OFFSET :]
+    if len(data) < offset + _BODY_OFFSET or _HEAD_CHECKSUM.unpack_from(data, offset + _RECORD_HEAD.size)[
+        0
+    ] != zlib.crc32(head):
         raise ValueError("its head is cut off, or does not match its checksum")
-    length, checksum = _HEAD.unpack(head)
+    length, checksum = _RECORD_HEAD.unpack(head)
     if len(body) != length:
         raise ValueError(f"it holds {len(body)} bytes after its head, expected {length}: it is cut off or grew")
     if zlib.crc32(body) != checksum:

@@ -17,25 +17,25 @@ import msgpack
 
 from raftchaos import limits
 
-SIZE: Final = struct.Struct(">I")
+LENGTH_PREFIX: Final = struct.Struct(">I")
 _RECEIVE_BYTES: Final = 65_536
 _MIN_TIMEOUT_SECONDS: Final = 0.001  # A timeout of zero would make the socket non-blocking.
 
 
-class BadFrame(ValueError):
+class FrameError(ValueError):
     """A frame or its message is invalid. The connection cannot be used any more."""
 
 
 def frame(body: bytes) -> bytes:
     """Prefix a body with its length."""
-    return SIZE.pack(len(body)) + body
+    return LENGTH_PREFIX.pack(len(body)) + body
 
 
-class Frames:
+class FrameDecoder:
     """An incremental decoder that splits a byte stream into the bodies of its frames."""
 
-    def __init__(self, max_body_bytes: int = limits.CONTROL_FRAME) -> None:
-        self.most = max_body_bytes
+    def __init__(self, max_body_bytes: int = limits.MAX_CONTROL_FRAME_BYTES) -> None:
+        self.max_body_bytes = max_body_bytes
         self._buffer = bytearray()
 
     def __len__(self) -> int:
@@ -46,21 +46,21 @@ class Frames:
         """Append received bytes to the buffer."""
         self._buffer += data
 
-    def take(self) -> bytes | None:
+    def next_frame(self) -> bytes | None:
         """Remove and return the body of the next frame, or None if it is incomplete.
 
         Raises FrameError as soon as a length prefix exceeds `max_body_bytes`.
         """
         buffer = self._buffer
-        if len(buffer) < SIZE.size:
+        if len(buffer) < LENGTH_PREFIX.size:
             return None
-        (size,) = SIZE.unpack_from(buffer)
-        if size > self.most:
-            raise BadFrame(f"it announced a frame of {size} bytes, at most {self.most} are accepted")
-        end = SIZE.size + size
+        (size,) = LENGTH_PREFIX.unpack_from(buffer)
+        if size > self.max_body_bytes:
+            raise FrameError(f"it announced a frame of {size} bytes, at most {self.max_body_bytes} are accepted")
+        end = LENGTH_PREFIX.size + size
         if len(buffer) < end:
             return None
-        body = bytes(buffer[SIZE.size : end])
+        body = bytes(buffer[LENGTH_PREFIX.size : end])
         del buffer[:end]
         return body
 
@@ -68,8 +68,8 @@ class Frames:
 def encode(message: Mapping[str, Any]) -> bytes:
     """Encode a message as a frame. Raises FrameError if it is too large."""
     body: bytes = msgpack.packb(message)
-    if len(body) > limits.CONTROL_FRAME:
-        raise BadFrame(f"a message of {len(body)} bytes, at most {limits.CONTROL_FRAME} are accepted")
+    if len(body) > limits.MAX_CONTROL_FRAME_BYTES:
+        raise FrameError(f"a message of {len(body)} bytes, at most {limits.MAX_CONTROL_FRAME_BYTES} are accepted")
     return frame(body)
 
 
@@ -78,13 +78,13 @@ def decode(body: bytes) -> dict[str, Any]:
     try:
         message = msgpack.unpackb(body)
     except ValueError as error:
-        raise BadFrame(f"no message: {error}") from None
+        raise FrameError(f"no message: {error}") from None
     if not isinstance(message, dict) or not all(isinstance(key, str) for key in message):
-        raise BadFrame("the message is not a map with string keys")
+        raise FrameError("the message is not a map with string keys")
     return message
 
 
-def ask(connection: socket.socket, request: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+def send_request(connection: socket.socket, request: Mapping[str, Any], deadline: float) -> dict[str, Any]:
     """Send a request that has an `id`, and block until its response arrives.
 
     Args:
@@ -94,10 +94,10 @@ def ask(connection: socket.socket, request: Mapping[str, Any], deadline: float) 
         OSError, FrameError: The call failed. Discard the connection, because a late response may still arrive.
     """
     data = encode(request)
-    decoder = Frames()
+    decoder = FrameDecoder()
     connection.settimeout(max(_MIN_TIMEOUT_SECONDS, deadline - time.monotonic()))
     connection.sendall(data)
-    while (body := decoder.take()) is None:
+    while (body := decoder.next_frame()) is None:
         remaining_seconds = deadline - time.monotonic()
         if remaining_seconds <= 0:
             raise TimeoutError("no response in time")
@@ -108,5 +108,5 @@ def ask(connection: socket.socket, request: Mapping[str, Any], deadline: float) 
         decoder.feed(data)
     response = decode(body)
     if response.get("id") != request["id"]:
-        raise BadFrame("the response belongs to another request")
+        raise FrameError("the response belongs to another request")
     return response

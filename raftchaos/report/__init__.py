@@ -37,13 +37,13 @@ FORMATS: Final = {
 """The file name extension of each format."""
 
 
-def rendered(*reports: TaskReport, form: str) -> str:
+def render_reports(*reports: TaskReport, form: str) -> str:
     """Render a report in `form`, one of the `FORMATS`. Only `junit` accepts more than one report."""
     text: str = importlib.import_module(f"raftchaos.report.{form}").render(*reports)
     return text
 
 
-def form_of(path: Path) -> str:
+def format_for_path(path: Path) -> str:
     """Return the format that the extension of a file name selects.
 
     Raises:

@@ -5,23 +5,23 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.resolved import Claim
+from raftchaos.model.resolved import AssertionKind
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
-from raftchaos.model.weaknesses import look_for
+from raftchaos.model.weaknesses import typical_causes
 from raftchaos.report import words
 
-_UNMET: Final = {
-    Claim.HOLDS: "Check the service's logs for the times when the probe failed.",
-    Claim.DETECTS: "Add an alert for this fault, or make it fire sooner.",
-    Claim.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
-    Claim.AMPLIFICATION: "Limit retries: use few, with exponential backoff, at only one level of the call chain.",
-    Claim.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
-    Claim.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
-    Claim.ANOMALIES: "Check what else the fault affected.",
+_ADVICE_BY_FAILED_CLAIM: Final = {
+    AssertionKind.HOLDS: "Check the service's logs for the times when the probe failed.",
+    AssertionKind.DETECTS: "Add an alert for this fault, or make it fire sooner.",
+    AssertionKind.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
+    AssertionKind.AMPLIFICATION: "Limit retries: use few, with exponential backoff, at only one level of the call chain.",
+    AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
+    AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
+    AssertionKind.ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for each kind of assertion that did not hold."""
-_OF_THE_SERVICE: Final = (
+_SERVICE_CATEGORIES: Final = (
     ReasonCategory.ASSERTION,
     ReasonCategory.UNDECIDED,
     ReasonCategory.STEADY_STATE,
@@ -38,12 +38,12 @@ class Advice(NamedTuple):
     """A command that carries out the step, or an empty string if there is none."""
 
 
-def advice(report: TaskReport) -> list[Advice]:
+def advice_for(report: TaskReport) -> list[Advice]:
     """Return the suggested next steps for a report."""
     task = report.task
     search = report.search
     if search is None or task.status is TaskStatus.REVERT_FAILED:
-        return _of_steps(report)
+        return _general_advice(report)
     if search.weak_spots:
         return [
             Advice(
@@ -54,12 +54,12 @@ def advice(report: TaskReport) -> list[Advice]:
         ]
     if task.verdict is Verdict.PASSED:
         return [Advice("Search again after each release.", "raftchaos run FILE --report report.xml")]
-    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or task.reason_category in _OF_THE_SERVICE:
-        return _of_steps(report)
+    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or task.reason_category in _SERVICE_CATEGORIES:
+        return _general_advice(report)
     return [Advice("See what the search can reach, and how long it needs.", "raftchaos run FILE --dry-run")]
 
 
-def _of_steps(report: TaskReport) -> list[Advice]:
+def _general_advice(report: TaskReport) -> list[Advice]:
     """Return the advice that does not depend on the findings of a search."""
     task = report.task
     rerun = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
@@ -68,7 +68,7 @@ def _of_steps(report: TaskReport) -> list[Advice]:
     if task.verdict is Verdict.PASSED:
         run_regularly = Advice("Run it again after each release.", "raftchaos run FILE --report report.xml")
         find_limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
-        return [run_regularly] if _searched(report) else [run_regularly, find_limit]
+        return [run_regularly] if _has_bisection(report) else [run_regularly, find_limit]
     if task.verdict is Verdict.OBSERVED:
         add_steady_state = "Define a steady state, and the next report will show whether the service kept it."
         return [Advice(add_steady_state, "raftchaos template steady-state")]
@@ -76,17 +76,17 @@ def _of_steps(report: TaskReport) -> list[Advice]:
         return [Advice("It was ended before it could prove anything. Run it again.")]
     category = task.reason_category
     if category is ReasonCategory.ASSERTION:
-        failed_claims = {assertion.claim for assertion in words.assertions(report) if assertion.held is False}
-        return [*(Advice(text) for claim, text in _UNMET.items() if claim in failed_claims), rerun]
+        failed_claims = {assertion.claim for assertion in words.assertion_results(report) if assertion.held is False}
+        return [*(Advice(text) for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims), rerun]
     if category is ReasonCategory.UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),
             Advice("Then run the experiment again."),
         ]
     if category is ReasonCategory.STEADY_STATE:
-        failed_probe = next((probe for probe in report.probes if words.blamed(report, probe) and probe.told), None)
-        when = f" from {words.moment(failed_probe.told[0].at_ms)} on" if failed_probe else ""
-        causes = look_for(task) or "problems with timeouts, retries and fallbacks"
+        failed_probe = next((probe for probe in report.probes if words.is_blamed(report, probe) and probe.told), None)
+        when = f" from {words.format_timestamp(failed_probe.told[0].at_ms)} on" if failed_probe else ""
+        causes = typical_causes(task) or "problems with timeouts, retries and fallbacks"
         return [Advice(f"Check the service's logs{when}. Typical causes: {causes}."), rerun]
     if category is ReasonCategory.NOT_WELL:
         return [
@@ -107,11 +107,11 @@ def _of_steps(report: TaskReport) -> list[Advice]:
             ),
             Advice("See what each step would touch.", "raftchaos run FILE --dry-run"),
         ]
-    failed_node = next((run.node for _, run in words.runs(report) if run.status is RunStatus.FAILED), "")
+    failed_node = next((run.node for _, run in words.all_runs(report) if run.status is RunStatus.FAILED), "")
     where = f" on {failed_node}" if failed_node else ""
     return [Advice(f"See what the peer{where} lacks for this fault.", "raftchaos fault types"), rerun]
 
 
-def _searched(report: TaskReport) -> bool:
+def _has_bisection(report: TaskReport) -> bool:
     """Return whether a step of the experiment searched for the breaking point of the service."""
     return report.experiment is not None and any(step.stage for step in report.experiment.steps)

@@ -18,24 +18,24 @@ from msgspec.structs import replace
 from raftchaos.model.api.report import ProbeState, TaskReport
 from raftchaos.model.api.tasks import RunView
 from raftchaos.report.markup import Markup, join, tag
-from raftchaos.report.words import few, length, runs
+from raftchaos.report.words import all_runs, format_duration, format_names
 
-_HIGH: Final = 100
-_LANE: Final = 16
-_STEPS: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200)
+_CHART_HEIGHT_PX: Final = 100
+_LANE_HEIGHT_PX: Final = 16
+_TICK_SPACINGS_SECONDS: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200)
 _WIDEST_TICK_SPACING_SECONDS: Final = 14_400
-_MARKS: Final = 6
-_CALM: Final = 20_000
+_MAX_TICKS: Final = 6
+_MIN_BASELINE_MS: Final = 20_000
 """The time before the first fault that is always shown."""
-_LATE: Final = 3_000
+_INCOMPLETE_TAIL_MS: Final = 3_000
 """The time at the end of a report that is omitted, because not all nodes have reported on it."""
-_BESIDE: Final = 14
+_MIN_LABEL_DISTANCE_PERCENT: Final = 14
 """Labels that are closer than this share of the width would overlap on a phone."""
 _EDGE_PERCENT: Final = 4
 """A label this close to an edge is aligned with that edge, so that it is not cut off."""
 _MIN_BAR_WIDTH_PERCENT: Final = 0.15
 """The width that keeps even the shortest bar visible."""
-STATES: Final = {
+PROBE_STATE_LABELS: Final = {
     ProbeState.OK: "as expected",
     ProbeState.BAD: "failing",
     ProbeState.UNKNOWN: "no result",
@@ -43,7 +43,7 @@ STATES: Final = {
 """The label for each state of a probe."""
 
 STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text())
-_COLOURS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
+_COLORS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
 """The colors of the light theme, which comes first in the style sheet.
 
 Shapes also carry their colors as attributes, because CI servers strip the styles from reports, and everything would be
@@ -53,7 +53,7 @@ black.
 Values = Sequence[float | None]
 
 
-def shown(report: TaskReport) -> TaskReport:
+def crop_to_timeline(report: TaskReport) -> TaskReport:
     """Return a copy of the report whose series are limited to the period that the timeline shows.
 
     That is the period with data, with a baseline of about half the length of the experiment before the first fault.
@@ -62,11 +62,11 @@ def shown(report: TaskReport) -> TaskReport:
     task = report.task
     step_ms = report.step_ms
     origin_ms = task.started_ms or task.submitted_ms
-    baseline_ms = max(_CALM, (task.ended_ms - origin_ms) // 2)
+    baseline_ms = max(_MIN_BASELINE_MS, (task.ended_ms - origin_ms) // 2)
     points = zip(traffic.requests, *(probe.states for probe in report.probes), strict=True)
     indexes_with_data = (index for index, point in enumerate(points) if any(value is not None for value in point))
     first = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // step_ms)
-    end = max(len(traffic.requests) - math.ceil(_LATE / step_ms), first + 1)
+    end = max(len(traffic.requests) - math.ceil(_INCOMPLETE_TAIL_MS / step_ms), first + 1)
     visible = slice(first, end)
     return replace(
         report,
@@ -84,18 +84,18 @@ def shown(report: TaskReport) -> TaskReport:
     )
 
 
-class Time(NamedTuple):
+class TimeAxis(NamedTuple):
     """The time axis that all plots share."""
 
     start_ms: int
     end_ms: int
-    zero_ms: int
+    origin_ms: int
     """The time at which the first fault began or, if there was none, at which the task was submitted."""
-    zero: str
+    origin_label: str
     """The label for that time."""
 
     @classmethod
-    def of(cls, report: TaskReport) -> Time:
+    def of(cls, report: TaskReport) -> TimeAxis:
         """Return the axis for a report."""
         end_ms = report.start_ms + report.step_ms * len(report.traffic.requests)
         started_ms = report.task.started_ms
@@ -106,37 +106,37 @@ class Time(NamedTuple):
             "first fault" if started_ms else "submitted",
         )
 
-    def place(self, wall_ms: float) -> float:
+    def to_percent(self, wall_ms: float) -> float:
         """Return the horizontal position of a time, as a percentage of the width."""
         return min(100.0, max(0.0, 100 * (wall_ms - self.start_ms) / (self.end_ms - self.start_ms)))
 
-    def marks(self) -> Iterator[int]:
+    def ticks(self) -> Iterator[int]:
         """Yield the times of the tick marks, which lie at round distances from the origin."""
         seconds = (self.end_ms - self.start_ms) / 1000
-        spacings = (spacing for spacing in _STEPS if seconds / spacing <= _MARKS)
+        spacings = (spacing for spacing in _TICK_SPACINGS_SECONDS if seconds / spacing <= _MAX_TICKS)
         spacing_ms = 1000 * next(spacings, _WIDEST_TICK_SPACING_SECONDS)
-        first_tick = math.ceil((self.start_ms - self.zero_ms) / spacing_ms)
-        yield from range(self.zero_ms + first_tick * spacing_ms, self.end_ms, spacing_ms)
+        first_tick = math.ceil((self.start_ms - self.origin_ms) / spacing_ms)
+        yield from range(self.origin_ms + first_tick * spacing_ms, self.end_ms, spacing_ms)
 
 
 class Curve(NamedTuple):
     """A line in a chart."""
 
     name: str
-    kind: str
+    css_class: str
     values: Values
 
 
-def figure(report: TaskReport) -> Markup:
+def render_timeline(report: TaskReport) -> Markup:
     """Return the complete timeline of a report."""
-    axis = Time.of(report)
-    shading = _shade(report, axis)
-    charts = _charts(report, axis, shading) if any(report.traffic.requests) or report.traffic.hung else ()
-    lanes = *_faults(report, axis), *_probes(report, axis, shading)
-    return tag("div", *lanes, *charts, _axis(axis), class_="timeline", id="timeline")
+    axis = TimeAxis.of(report)
+    shading = _fault_shading(report, axis)
+    charts = _traffic_charts(report, axis, shading) if any(report.traffic.requests) or report.traffic.hung else ()
+    lanes = *_fault_lanes(report, axis), *_probe_lanes(report, axis, shading)
+    return tag("div", *lanes, *charts, _axis_row(axis), class_="timeline", id="timeline")
 
 
-def _charts(report: TaskReport, axis: Time, shading: Markup) -> Iterator[Markup]:
+def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterator[Markup]:
     """Yield the charts of the request rate, the failures and the response times."""
     traffic = report.traffic
     step_seconds = report.step_ms / 1000
@@ -169,7 +169,7 @@ def _row(label: Markup | str, plot: Markup, css_class: str = "") -> Markup:
     return tag("div", tag("div", label, class_="name"), plot, class_=f"row {css_class}".strip())
 
 
-def _faults(report: TaskReport, axis: Time) -> Iterator[Markup]:
+def _fault_lanes(report: TaskReport, axis: TimeAxis) -> Iterator[Markup]:
     """Yield a lane for each step that became active. Runs that began and ended in the same seconds share a bar."""
     for step in report.task.steps:
         runs_by_period: dict[tuple[int, int], list[RunView]] = {}
@@ -183,21 +183,21 @@ def _faults(report: TaskReport, axis: Time) -> Iterator[Markup]:
         for period_runs in runs_by_period.values():
             start_ms = min(run.active_ms for run in period_runs)
             end_ms = max(run.ended_ms for run in period_runs)
-            nodes = few([run.node for run in period_runs])
+            nodes = format_names([run.node for run in period_runs])
             bars.append(
                 _bar(
                     axis,
                     start_ms,
                     end_ms,
                     "fault",
-                    f"{fault_types} on {nodes} for {length((end_ms - start_ms) / 1000)}",
+                    f"{fault_types} on {nodes} for {format_duration((end_ms - start_ms) / 1000)}",
                 )
             )
         label = join(tag("b", step.name), " ", tag("span", fault_types) if fault_types != step.name else None)
-        yield _row(label, tag("svg", *bars, class_="lane", width="100%", height=_LANE), "faults")
+        yield _row(label, tag("svg", *bars, class_="lane", width="100%", height=_LANE_HEIGHT_PX), "faults")
 
 
-def _probes(report: TaskReport, axis: Time, shading: Markup) -> Iterator[Markup]:
+def _probe_lanes(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iterator[Markup]:
     """Yield a lane for each probe, with a bar for each period in which its state did not change."""
     for probe in report.probes:
         shapes = [shading]
@@ -205,25 +205,27 @@ def _probes(report: TaskReport, axis: Time, shading: Markup) -> Iterator[Markup]
         for state, group in groupby(probe.states):
             end_ms = begin_ms + len(list(group)) * report.step_ms
             if state is not None:
-                tooltip = f"{STATES[state]} for {length((end_ms - begin_ms) / 1000)}"
+                tooltip = f"{PROBE_STATE_LABELS[state]} for {format_duration((end_ms - begin_ms) / 1000)}"
                 shapes.append(_bar(axis, begin_ms, end_ms, state, tooltip))
             begin_ms = end_ms
-        yield _row(tag("b", probe.name), tag("svg", *shapes, class_="lane", width="100%", height=_LANE), "probes")
+        yield _row(
+            tag("b", probe.name), tag("svg", *shapes, class_="lane", width="100%", height=_LANE_HEIGHT_PX), "probes"
+        )
 
 
-def _bar(axis: Time, begin_ms: int, end_ms: int, css_class: str, tooltip: str = "") -> Markup:
-    left_percent = axis.place(begin_ms)
-    right_percent = axis.place(end_ms)
+def _bar(axis: TimeAxis, begin_ms: int, end_ms: int, css_class: str, tooltip: str = "") -> Markup:
+    left_percent = axis.to_percent(begin_ms)
+    right_percent = axis.to_percent(end_ms)
     width = f"{max(right_percent - left_percent, _MIN_BAR_WIDTH_PERCENT):.3f}%"
     title = tag("title", tooltip) if tooltip else None
-    color = _COLOURS["failed" if css_class == ProbeState.BAD else css_class]
+    color = _COLORS["failed" if css_class == ProbeState.BAD else css_class]
     return tag("rect", title, x=f"{left_percent:.3f}%", width=width, height="100%", class_=css_class, fill=color)
 
 
-def _shade(report: TaskReport, axis: Time) -> Markup:
+def _fault_shading(report: TaskReport, axis: TimeAxis) -> Markup:
     """Return the background that shades the periods in which a fault was active."""
     intervals: list[list[int]] = []
-    for run in sorted((run for _, run in runs(report) if run.active_ms), key=lambda run: run.active_ms):
+    for run in sorted((run for _, run in all_runs(report) if run.active_ms), key=lambda run: run.active_ms):
         if intervals and run.active_ms <= intervals[-1][1]:
             intervals[-1][1] = max(intervals[-1][1], run.ended_ms)
         else:
@@ -234,7 +236,7 @@ def _shade(report: TaskReport, axis: Time) -> Markup:
 def _chart(
     name: str,
     curves: Sequence[Curve],
-    axis: Time,
+    axis: TimeAxis,
     shading: Markup,
     format_label: Callable[[float], str],
     max_value: float = math.inf,
@@ -252,7 +254,7 @@ def _chart(
     highest = max((value for curve in curves for value in curve.values if value is not None), default=0.0)
     top = min(max_value, max(2.0, _round_up(max(highest, 1.0))))
     grid_values = {0.0: top, 0.5: top / 2}
-    line_color = _COLOURS["line"]
+    line_color = _COLORS["line"]
     grid = [
         tag(
             "line",
@@ -266,13 +268,19 @@ def _chart(
         for fraction in grid_values
     ]
     labels = [
-        tag("text", format_label(value), x=4, y=_HIGH * fraction + 12, class_="value")
+        tag("text", format_label(value), x=4, y=_CHART_HEIGHT_PX * fraction + 12, class_="value")
         for fraction, value in grid_values.items()
     ]
     point_count = len(curves[0].values)
     line_style = {"fill": "none", "vector_effect": "non-scaling-stroke"}
     paths = [
-        tag("path", d=_path(curve.values, top), class_=f"curve {curve.kind}", stroke=_COLOURS[curve.kind], **line_style)
+        tag(
+            "path",
+            d=_path_data(curve.values, top),
+            class_=f"curve {curve.css_class}",
+            stroke=_COLORS[curve.css_class],
+            **line_style,
+        )
         for curve in curves
     ]
     scaled_curves = tag(
@@ -281,22 +289,26 @@ def _chart(
     ticks = [
         tag(
             "line",
-            x1=f"{axis.place(tick_ms):.3f}%",
-            x2=f"{axis.place(tick_ms):.3f}%",
+            x1=f"{axis.to_percent(tick_ms):.3f}%",
+            x2=f"{axis.to_percent(tick_ms):.3f}%",
             y2="100%",
             class_="mark",
             stroke=line_color,
         )
-        for tick_ms in axis.marks()
+        for tick_ms in axis.ticks()
     ]
     legend = (
-        [join(tag("span", curve.name, class_=f"key {curve.kind}"), " ") for curve in curves] if len(curves) > 1 else []
+        [join(tag("span", curve.name, class_=f"key {curve.css_class}"), " ") for curve in curves]
+        if len(curves) > 1
+        else []
     )
-    plot = tag("svg", shading, *ticks, *grid, scaled_curves, *labels, class_="chart", width="100%", height=_HIGH)
+    plot = tag(
+        "svg", shading, *ticks, *grid, scaled_curves, *labels, class_="chart", width="100%", height=_CHART_HEIGHT_PX
+    )
     return _row(join(tag("b", name), tag("div", *legend) if legend else None), plot, "charts")
 
 
-def _path(values: Values, top: float) -> str:
+def _path_data(values: Values, top: float) -> str:
     """Return the SVG path data of a curve, with a gap for each missing value.
 
     Each point lies in the middle of its interval. A step line would be more accurate, but is harder to read.
@@ -322,16 +334,16 @@ def _round_up(value: float) -> float:
     )
 
 
-def _axis(axis: Time) -> Markup:
+def _axis_row(axis: TimeAxis) -> Markup:
     """Return the row with the labels of the time axis."""
     labels = []
-    for tick_ms in axis.marks():
-        percent = axis.place(tick_ms)
-        seconds = (tick_ms - axis.zero_ms) // 1000
-        if seconds and abs(percent - axis.place(axis.zero_ms)) < _BESIDE:
+    for tick_ms in axis.ticks():
+        percent = axis.to_percent(tick_ms)
+        seconds = (tick_ms - axis.origin_ms) // 1000
+        if seconds and abs(percent - axis.to_percent(axis.origin_ms)) < _MIN_LABEL_DISTANCE_PERCENT:
             continue
         sign = "−" if seconds < 0 else "+"
-        text = f"{sign}{length(abs(seconds))}" if seconds else axis.zero
+        text = f"{sign}{format_duration(abs(seconds))}" if seconds else axis.origin_label
         anchor = "middle"
         if percent < _EDGE_PERCENT:
             anchor = "start"

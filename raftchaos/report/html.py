@@ -17,44 +17,46 @@ import yaml
 
 from raftchaos._version import VERSION
 from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, TaskReport
-from raftchaos.model.explained import explained
+from raftchaos.model.explained import explain_run_reason
 from raftchaos.model.statuses import Verdict
 from raftchaos.report import charts, words
-from raftchaos.report.advice import advice
+from raftchaos.report.advice import advice_for
 from raftchaos.report.markup import Markup, tag
 
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text())
 _NOT_REACHED: Final = "notReached"
 """The status of a step that never began."""
-_OPEN: Final = 6
+_MAX_EXPANDED_RUNS: Final = 6
 """A table with more runs than this is collapsed, so that it does not hide the sections below it."""
-_NOTES: Final = {
+_NOTE_STYLES: Final = {
     **dict.fromkeys((NoteKind.RETRIES, NoteKind.WAITS, NoteKind.NOT_SEARCHED), ("!", Verdict.INCONCLUSIVE)),
     **dict.fromkeys((NoteKind.UNDECIDED, NoteKind.OPEN), ("?", Verdict.INCONCLUSIVE)),
     **dict.fromkeys((NoteKind.NEVER_TOGETHER, NoteKind.KNOWN, NoteKind.OUTLOOK), ("–", Verdict.OBSERVED)),
     NoteKind.HELD: ("✓", Verdict.PASSED),
 }
 """For each kind of note, its symbol and the verdict whose color it has."""
-_KEYS: Final = [
+_PROBE_LEGEND: Final = [
     fragment
-    for state, label in charts.STATES.items()
+    for state, label in charts.PROBE_STATE_LABELS.items()
     for fragment in (" Probes were " if state == ProbeState.OK else ", ", tag("span", label, class_=f"key {state}"))
 ]
 
 
-def _hash(text: str) -> str:
+def _csp_hash(text: str) -> str:
     return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
 
 
-STYLE: Final = _hash(charts.STYLE)
-SCRIPT: Final = _hash(_SCRIPT)
+STYLE_HASH: Final = _csp_hash(charts.STYLE)
+SCRIPT_HASH: Final = _csp_hash(_SCRIPT)
 """The Content Security Policy hash of the page's only script. `STYLE_HASH` is that of its only style sheet."""
 
 
 def render(report: TaskReport) -> str:
     """Return the report as an HTML page."""
     task = report.task
-    policy = f"default-src 'none'; style-src {STYLE}; script-src {SCRIPT}; base-uri 'none'; form-action 'none'"
+    policy = (
+        f"default-src 'none'; style-src {STYLE_HASH}; script-src {SCRIPT_HASH}; base-uri 'none'; form-action 'none'"
+    )
     head = tag(
         "head",
         Markup('<meta charset="utf-8"><meta name="viewport" content="width=device-width">'),
@@ -64,15 +66,15 @@ def render(report: TaskReport) -> str:
     )
     body = tag(
         "body",
-        tag("header", *_top(report)),
-        tag("main", *(render_section(report) for render_section in _PARTS)),
+        tag("header", *_header(report)),
+        tag("main", *(render_section(report) for render_section in _SECTIONS)),
         tag("footer", f"Made by raftchaos {VERSION}. Times are those of the cluster's log, in UTC."),
         tag("script", _SCRIPT),
     )
     return f"<!doctype html>\n{tag('html', head, body, lang='en')}\n"
 
 
-def _top(report: TaskReport) -> Iterable[Markup | None]:
+def _header(report: TaskReport) -> Iterable[Markup | None]:
     task = report.task
     verdict = task.verdict or Verdict.INCONCLUSIVE
     yield tag("p", "Chaos experiment", class_="kind")
@@ -80,34 +82,38 @@ def _top(report: TaskReport) -> Iterable[Markup | None]:
     yield tag("p", task.description, class_="about") if task.description else None
     yield tag(
         "div",
-        tag("p", tag("span", words.SIGNS[verdict], aria_hidden="true"), f" {verdict}", class_="word"),
+        tag("p", tag("span", words.VERDICT_SYMBOLS[verdict], aria_hidden="true"), f" {verdict}", class_="word"),
         tag("p", words.headline(report), id="sentence"),
         class_=f"verdict {verdict}",
         id="verdict",
     )
-    faults = sorted({fault.type for step, run in words.runs(report) if run.active_ms for fault in step.faults})
-    nodes = sorted({run.node for _, run in words.runs(report) if run.active_ms})
-    targets = sorted({words.target(target) for _, run in words.runs(report) if run.active_ms for target in run.targets})
+    faults = sorted({fault.type for step, run in words.all_runs(report) if run.active_ms for fault in step.faults})
+    nodes = sorted({run.node for _, run in words.all_runs(report) if run.active_ms})
+    targets = sorted(
+        {words.target_label(target) for _, run in words.all_runs(report) if run.active_ms for target in run.targets}
+    )
     fault_duration = (
-        words.length((report.off_ms - task.started_ms) / 1000) if report.off_ms and task.started_ms else "not at all"
+        words.format_duration((report.off_ms - task.started_ms) / 1000)
+        if report.off_ms and task.started_ms
+        else "not at all"
     )
     recovered_ms = task.service.recovered_ms if task.service else None
     facts = {
-        "When": words.moment(task.started_ms or task.submitted_ms),
+        "When": words.format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
-        "What was broken": f"{words.few(targets)} ({', '.join(faults)})" if targets else ", ".join(faults),
-        "Where": words.few(nodes),
-        "Broke after": words.broke(report),
-        "Detected after": words.detected(report),
-        "Stopped after": words.stopped(report),
-        "Recovered after": words.length(recovered_ms / 1000) if recovered_ms else "",
+        "What was broken": f"{words.format_names(targets)} ({', '.join(faults)})" if targets else ", ".join(faults),
+        "Where": words.format_names(nodes),
+        "Broke after": words.broke_after(report),
+        "Detected after": words.detected_after(report),
+        "Stopped after": words.stopped_after(report),
+        "Recovered after": words.format_duration(recovered_ms / 1000) if recovered_ms else "",
     }
     if task.exploration:
-        facts["What was broken"] = words.few([*map(str, task.exploration.candidates)])
-    yield _facts(facts)
+        facts["What was broken"] = words.format_names([*map(str, task.exploration.candidates)])
+    yield _definition_list(facts)
 
 
-def _weak_spots(report: TaskReport) -> Markup | None:
+def _weak_spots_section(report: TaskReport) -> Markup | None:
     if report.search is None:
         return None
     search = report.search
@@ -118,36 +124,40 @@ def _weak_spots(report: TaskReport) -> Markup | None:
     notes = [
         tag(
             "li",
-            tag("b", _NOTES[note.kind][0], aria_hidden="true"),
-            tag("strong", *_coded(note.subject)),
-            *_coded(f": {note.text}."),
-            *((" ", tag("span", *_coded(words.sentence(note.advice)), class_="hint")) if note.advice else ()),
-            class_=_NOTES[note.kind][1],
+            tag("b", _NOTE_STYLES[note.kind][0], aria_hidden="true"),
+            tag("strong", *_with_code_spans(note.subject)),
+            *_with_code_spans(f": {note.text}."),
+            *(
+                (" ", tag("span", *_with_code_spans(words.as_sentence(note.advice)), class_="hint"))
+                if note.advice
+                else ()
+            ),
+            class_=_NOTE_STYLES[note.kind][1],
         )
         for note in (*search.warnings, *search.others)
     ]
     return _section(
         "Weak spots",
-        tag("p", words.sentence(search.total)),
+        tag("p", words.as_sentence(search.total)),
         tag("ol", *spots, class_="spots") if spots else None,
         tag("ul", *notes, class_="signs") if notes else None,
         tag("p", search.risk, class_="hint") if search.risk else None,
     )
 
 
-def _coded(text: str) -> list[str]:
+def _with_code_spans(text: str) -> list[str]:
     """Split a text into fragments, and turn those between backticks into code elements."""
     return [tag("code", fragment) if index % 2 else fragment for index, fragment in enumerate(text.split("`"))]
 
 
-def _clients(report: TaskReport) -> Markup | None:
+def _clients_section(report: TaskReport) -> Markup | None:
     """Return a table that compares the client traffic before, under and after the faults."""
-    phases = words.phases(report)
+    phases = words.traffic_by_phase(report)
     if not phases:
         return None
     names = ("Requests per second", "Failed", "Response time, p50", "Response time, p95")
-    rows = [[name, *values] for name, *values in zip(names, *map(words.of_phase, phases.values()), strict=True)]
-    loads = words.few([load.name for load in report.experiment.load] if report.experiment else [])
+    rows = [[name, *values] for name, *values in zip(names, *map(words.phase_cells, phases.values()), strict=True)]
+    loads = words.format_names([load.name for load in report.experiment.load] if report.experiment else [])
     return _section(
         "What clients saw",
         _table(["", *phases], rows, "small"),
@@ -155,31 +165,35 @@ def _clients(report: TaskReport) -> Markup | None:
     )
 
 
-def _assertions(report: TaskReport) -> Markup | None:
-    results = [(words.OUTCOMES[assertion.held], assertion.told) for assertion in words.assertions(report)]
+def _assertions_section(report: TaskReport) -> Markup | None:
+    results = [
+        (words.VERDICT_BY_ASSERTION_RESULT[assertion.held], assertion.told)
+        for assertion in words.assertion_results(report)
+    ]
     if not results:
         return None
     entries = (
-        tag("li", tag("b", words.SIGNS[outcome], title=outcome), text, class_=outcome) for outcome, text in results
+        tag("li", tag("b", words.VERDICT_SYMBOLS[outcome], title=outcome), text, class_=outcome)
+        for outcome, text in results
     )
     return _section("What was asserted", tag("ul", *entries, class_="signs"))
 
 
-def _operations(report: TaskReport) -> Markup | None:
-    headers, rows = words.operations(report)
+def _operations_section(report: TaskReport) -> Markup | None:
+    headers, rows = words.operations_table(report)
     table = _table([header.capitalize() for header in headers], rows)
     return _section("Commands and queries", table) if table else None
 
 
-def _anomalies(report: TaskReport) -> Markup | None:
-    table = _table([header.capitalize() for header in words.ANOMALY], words.anomalies(report))
+def _anomalies_section(report: TaskReport) -> Markup | None:
+    table = _table([header.capitalize() for header in words.ANOMALY_HEADERS], words.anomaly_rows(report))
     return _section("Anomalies", table) if table else None
 
 
-def _timeline(report: TaskReport) -> Markup | None:
+def _timeline_section(report: TaskReport) -> Markup | None:
     if not report.traffic.requests:
         return None
-    report = charts.shown(report)
+    report = charts.crop_to_timeline(report)
     traffic = report.traffic
     data = {
         "start": report.start_ms,
@@ -200,81 +214,92 @@ def _timeline(report: TaskReport) -> Markup | None:
         tag(
             "p",
             "Faults were active in the shaded time." if report.off_ms else None,
-            *(_KEYS if report.probes else ()),
+            *(_PROBE_LEGEND if report.probes else ()),
             class_="hint",
         ),
         tag(
-            "div", charts.figure(report), tabindex="0", role="group", aria_label="Time-line", aria_describedby="moment"
+            "div",
+            charts.render_timeline(report),
+            tabindex="0",
+            role="group",
+            aria_label="Time-line",
+            aria_describedby="moment",
         ),
         tag("script", Markup(json.dumps(data).replace("<", "\\u003c")), type="application/json", id="data"),
         tag("p", instructions, id="moment", role="status", hidden=""),
     )
 
 
-def _next(report: TaskReport) -> Markup:
+def _advice_section(report: TaskReport) -> Markup:
     entries = []
-    for suggestion in advice(report):
+    for suggestion in advice_for(report):
         command = (" ", tag("code", suggestion.command)) if suggestion.command else ()
         entries.append(tag("li", suggestion.text, *command))
     return _section("What to do next", tag("ul", *entries))
 
 
-def _state(report: TaskReport) -> Markup | None:
+def _steady_state_section(report: TaskReport) -> Markup | None:
     if not report.probes:
         return None
     rows = [
-        [probe.name, probe.type, *map(words.many, (probe.asked, probe.bad, probe.unknown)), _first_told(probe)]
+        [
+            probe.name,
+            probe.type,
+            *map(words.format_count, (probe.asked, probe.bad, probe.unknown)),
+            _first_failure(probe),
+        ]
         for probe in report.probes
     ]
     headers = ["Probe", "Type", "Checks", "Failed", "Could not run", "First failure"]
     return _section("The steady state", _table(headers, rows))
 
 
-def _first_told(probe: ReportedProbe) -> str:
+def _first_failure(probe: ReportedProbe) -> str:
     return f"{words.time_of_day(probe.told[0].at_ms)}: {probe.told[0].text}" if probe.told else ""
 
 
-def _nodes(report: TaskReport) -> Markup:
-    runs, omitted_count = words.telling(report)
+def _runs_section(report: TaskReport) -> Markup:
+    runs, omitted_count = words.runs_for_table(report)
     rows = [
         [
             run.node,
-            words.named(step, run),
-            ", ".join(map(words.target, run.targets)),
+            words.step_label(step, run),
+            ", ".join(map(words.target_label, run.targets)),
             ", ".join(fault.type for fault in step.faults),
             run.status,
-            words.length(words.seconds_on(run)),
-            words.touched(run),
-            explained(run.reason),
+            words.format_duration(words.active_seconds(run)),
+            words.format_effects(run),
+            explain_run_reason(run.reason),
         ]
         for step, run in runs
     ]
     hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing]
     if omitted_count:
-        hints.insert(0, f"{words.many(omitted_count)} more runs are in the JSON form of this report.")
+        hints.insert(0, f"{words.format_count(omitted_count)} more runs are in the JSON form of this report.")
     table = _table(["Node", "Step", "Done to", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
-    if table and len(rows) > _OPEN:
+    if table and len(rows) > _MAX_EXPANDED_RUNS:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
     empty_notice = None if rows or omitted_count else tag("p", "No step ran on any node.")
     return _section("What each node did", table, empty_notice, *(tag("p", hint, class_="hint") for hint in hints))
 
 
-def _asked(report: TaskReport) -> Markup:
+def _experiment_section(report: TaskReport) -> Markup:
     """Return the section with the steps, the metadata and, in a collapsed element, the complete experiment."""
     facts = {
         "Task": report.task.id,
-        "Submitted": words.moment(report.task.submitted_ms),
-        "Ended": words.moment(report.task.ended_ms),
+        "Submitted": words.format_timestamp(report.task.submitted_ms),
+        "Ended": words.format_timestamp(report.task.ended_ms),
         "Recorded by": "; ".join(
-            f"{words.few([node.name for node in report.nodes if node.version == version])} (raftchaos {version})"
+            f"{words.format_names([node.name for node in report.nodes if node.version == version])} (raftchaos "
+            f"{version})"
             for version in sorted({node.version for node in report.nodes})
         ),
     }
     rows = [
         [
             step.name,
-            "; ".join(words.given(fault) for fault in step.faults),
-            words.length(step.duration_seconds),
+            "; ".join(words.format_fault(fault) for fault in step.faults),
+            words.format_duration(step.duration_seconds),
             step.status,
         ]
         for step in report.task.steps
@@ -284,9 +309,9 @@ def _asked(report: TaskReport) -> Markup:
     step_table = tag(
         "div",
         _table(["Step", "Faults", "For", "Ended as"], rows),
-        tag("p", f"Not reached: {words.few(unreached_steps)}.", class_="hint") if unreached_steps else None,
+        tag("p", f"Not reached: {words.format_names(unreached_steps)}.", class_="hint") if unreached_steps else None,
     )
-    metadata = _facts(facts)
+    metadata = _definition_list(facts)
     if report.experiment is None:
         return _section("What was requested", step_table, metadata)
     document = yaml.safe_dump(msgspec.to_builtins(report.experiment), sort_keys=False, allow_unicode=True, width=100)
@@ -294,10 +319,21 @@ def _asked(report: TaskReport) -> Markup:
     return _section("What was requested", step_table, metadata, tag("details", summary, tag("pre", document)))
 
 
-_PARTS: Final = (_weak_spots, _clients, _assertions, _timeline, _next, _operations, _anomalies, _state, _nodes, _asked)
+_SECTIONS: Final = (
+    _weak_spots_section,
+    _clients_section,
+    _assertions_section,
+    _timeline_section,
+    _advice_section,
+    _operations_section,
+    _anomalies_section,
+    _steady_state_section,
+    _runs_section,
+    _experiment_section,
+)
 
 
-def _facts(facts: Mapping[str, str]) -> Markup:
+def _definition_list(facts: Mapping[str, str]) -> Markup:
     """Return a definition list of the facts that are not empty."""
     entries = (tag("div", tag("dt", name), tag("dd", value)) for name, value in facts.items() if value)
     return tag("dl", *entries, class_="facts")

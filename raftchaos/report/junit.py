@@ -14,52 +14,55 @@ from xml.etree import ElementTree as XML
 
 from raftchaos.model.api.report import NoteKind, ReportedProbe, TaskReport
 from raftchaos.model.api.tasks import StepView
-from raftchaos.model.explained import explained
+from raftchaos.model.explained import explain_run_reason
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import Verdict
 from raftchaos.report import words
-from raftchaos.report.weak_spots import in_a_line
+from raftchaos.report.weak_spots import format_note
 
-_NO_XML: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-_OUTCOMES: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
-_COUNTS: Final = {"tests": None, "failures": "failure", "errors": "error", "skipped": "skipped"}
+_INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_ELEMENT_BY_VERDICT: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
+_COUNTED_ELEMENTS: Final = {"tests": None, "failures": "failure", "errors": "error", "skipped": "skipped"}
 """For each count attribute of a suite, the element that marks the cases to count. None counts all cases."""
-_FAILED: Final = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
-_DONE: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
+_FAILED_STATUSES: Final = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
+_SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
 
 
 def render(*reports: TaskReport) -> str:
     """Return an XML document with one test suite for each report."""
     suites = XML.Element("testsuites", {"name": "raftchaos"})
     suites.extend(map(_suite, reports))
-    for attribute in _COUNTS:
+    for attribute in _COUNTED_ELEMENTS:
         suites.attrib[attribute] = str(sum(int(suite.attrib[attribute]) for suite in suites))
     suites.attrib["time"] = f"{sum(float(suite.attrib['time']) for suite in suites):.3f}"
     XML.indent(suites)
-    text = _NO_XML.sub("\ufffd", XML.tostring(suites, encoding="unicode"))
+    text = _INVALID_XML_CHARACTERS.sub("\ufffd", XML.tostring(suites, encoding="unicode"))
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{text}\n'
 
 
 def _suite(report: TaskReport) -> XML.Element:
     task = report.task
     cases = [
-        _case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict(report)),
-        *_search(report),
-        *(_case(probe.name, "steady state", 0.0, _probe(report, probe)) for probe in report.probes),
+        _case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict_outcome(report)),
+        *_search_cases(report),
+        *(_case(probe.name, "steady state", 0.0, _probe_outcome(report, probe)) for probe in report.probes),
         *(
             _case(
-                assertion.name, "assertions", 0.0, (_OUTCOMES.get(words.OUTCOMES[assertion.held], ""), assertion.told)
+                assertion.name,
+                "assertions",
+                0.0,
+                (_ELEMENT_BY_VERDICT.get(words.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
             )
-            for assertion in words.assertions(report)
+            for assertion in words.assertion_results(report)
         ),
         *(
-            _case(step.name, "steps", max(map(words.seconds_on, step.runs), default=0.0), _step(step))
+            _case(step.name, "steps", max(map(words.active_seconds, step.runs), default=0.0), _step_outcome(step))
             for step in task.steps
         ),
     ]
     counts = {
         name: str(sum(element is None or case.find(element) is not None for case in cases))
-        for name, element in _COUNTS.items()
+        for name, element in _COUNTED_ELEMENTS.items()
     }
     submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
     attributes = {
@@ -76,7 +79,7 @@ def _suite(report: TaskReport) -> XML.Element:
     return suite
 
 
-def _search(report: TaskReport) -> Iterator[XML.Element]:
+def _search_cases(report: TaskReport) -> Iterator[XML.Element]:
     """Yield the test cases of a search. A weak spot has a stable name, so that CI can track it across runs."""
     if report.search is None:
         return
@@ -86,9 +89,9 @@ def _search(report: TaskReport) -> Iterator[XML.Element]:
         yield _case(spot.name, "weak spots", 0.0, ("failure", message))
     for note in (*report.search.warnings, *report.search.others):
         is_skipped = note.kind not in (NoteKind.HELD, NoteKind.RETRIES, NoteKind.WAITS, NoteKind.OUTLOOK)
-        case = _case(note.subject, f"search.{note.kind}", 0.0, ("skipped" if is_skipped else "", in_a_line(note)))
+        case = _case(note.subject, f"search.{note.kind}", 0.0, ("skipped" if is_skipped else "", format_note(note)))
         if not is_skipped:
-            XML.SubElement(case, "system-out").text = in_a_line(note)
+            XML.SubElement(case, "system-out").text = format_note(note)
         yield case
 
 
@@ -101,20 +104,20 @@ def _case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XM
     return case
 
 
-def _verdict(report: TaskReport) -> tuple[str, str]:
-    return _OUTCOMES.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), words.headline(report)
+def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
+    return _ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), words.headline(report)
 
 
-def _probe(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
-    if words.blamed(report, probe):
-        return _verdict(report)
+def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
+    if words.is_blamed(report, probe):
+        return _verdict_outcome(report)
     return ("", "") if probe.asked or probe.unknown else ("skipped", "the probe did not run")
 
 
-def _step(step: StepView) -> tuple[str, str]:
-    if step.status in _DONE:
+def _step_outcome(step: StepView) -> tuple[str, str]:
+    if step.status in _SUCCESS_STATUSES:
         return "", ""
-    reason = next((explained(run.reason) for run in step.runs if run.status == step.status and run.reason), "")
-    element = "failure" if step.status in _FAILED else "skipped"
+    reason = next((explain_run_reason(run.reason) for run in step.runs if run.status == step.status and run.reason), "")
+    element = "failure" if step.status in _FAILED_STATUSES else "skipped"
     message = f"{step.status}: {reason}" if reason else step.status
     return element, message

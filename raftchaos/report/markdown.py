@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftchaos.model.api.report import SearchSummary, TaskReport
-from raftchaos.model.explained import explained
+from raftchaos.model.explained import explain_run_reason
 from raftchaos.report import words
-from raftchaos.report.advice import advice
-from raftchaos.report.weak_spots import in_a_line
+from raftchaos.report.advice import advice_for
+from raftchaos.report.weak_spots import format_note
 
-_SPECIAL: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
+_SPECIAL_CHARACTERS: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
 
 
 def render(report: TaskReport) -> str:
@@ -22,66 +22,72 @@ def render(report: TaskReport) -> str:
 
 def _lines(report: TaskReport) -> Iterator[str]:
     task = report.task
-    yield f"# {_text(task.name)}: {task.verdict or task.status}"
-    yield from ("", f"**{_text(words.headline(report))}**")
+    yield f"# {_escape(task.name)}: {task.verdict or task.status}"
+    yield from ("", f"**{_escape(words.headline(report))}**")
     if task.description:
-        yield from ("", _text(task.description))
+        yield from ("", _escape(task.description))
     if report.search:
-        yield from _search(report.search)
-    if phases := words.phases(report):
+        yield from _search_lines(report.search)
+    if phases := words.traffic_by_phase(report):
         yield from ("", "## What clients saw", "")
         headers = ["", "requests per second", "failed", "p50", "p95"]
-        yield from _table(headers, [[label, *words.of_phase(phase)] for label, phase in phases.items()])
-    if assertions := words.assertions(report):
+        yield from _table(headers, [[label, *words.phase_cells(phase)] for label, phase in phases.items()])
+    if assertions := words.assertion_results(report):
         yield from ("", "## What was asserted", "")
         for assertion in assertions:
-            yield f"- {words.SIGNS[words.OUTCOMES[assertion.held]]} {_text(assertion.told)}"
+            yield (
+                f"- {words.VERDICT_SYMBOLS[words.VERDICT_BY_ASSERTION_RESULT[assertion.held]]} "
+                f"{_escape(assertion.told)}"
+            )
     yield from ("", "## What was done", "")
     rows = [
         [
-            words.named(step, run),
-            "; ".join(words.given(fault) for fault in step.faults),
+            words.step_label(step, run),
+            "; ".join(words.format_fault(fault) for fault in step.faults),
             run.node,
-            ", ".join(map(words.target, run.targets)),
+            ", ".join(map(words.target_label, run.targets)),
             run.status,
-            words.length(words.seconds_on(run)),
-            words.touched(run),
-            explained(run.reason),
+            words.format_duration(words.active_seconds(run)),
+            words.format_effects(run),
+            explain_run_reason(run.reason),
         ]
-        for step, run in words.telling(report)[0]
+        for step, run in words.runs_for_table(report)[0]
     ]
     yield from _table(["step", "fault", "node", "done to", "ended as", "active for", "touched", "why"], rows)
     if report.probes:
         yield from ("", "## The steady state", "")
         probe_rows = [
-            [probe.name, probe.type, *map(words.many, (probe.asked, probe.bad, probe.unknown))]
+            [probe.name, probe.type, *map(words.format_count, (probe.asked, probe.bad, probe.unknown))]
             for probe in report.probes
         ]
         yield from _table(["probe", "type", "checks", "failed", "could not run"], probe_rows)
     if report.operations:
         yield from ("", "## Commands and queries", "")
-        yield from _table(*words.operations(report))
+        yield from _table(*words.operations_table(report))
     if report.anomalies:
         yield from ("", "## Anomalies", "")
-        yield from _table(words.ANOMALY, words.anomalies(report))
+        yield from _table(words.ANOMALY_HEADERS, words.anomaly_rows(report))
     yield from ("", "## What to do next", "")
-    for suggestion in advice(report):
-        yield f"- {_text(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
-    yield from ("", f"Task `{task.id}`, {words.moment(task.started_ms or task.submitted_ms)}.")
+    for suggestion in advice_for(report):
+        yield f"- {_escape(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
+    yield from ("", f"Task `{task.id}`, {words.format_timestamp(task.started_ms or task.submitted_ms)}.")
     for node in report.missing:
-        yield from ("", f"The report has no data from {_text(node.name)}: {_text(node.reason)}.")
+        yield from ("", f"The report has no data from {_escape(node.name)}: {_escape(node.reason)}.")
 
 
-def _search(search: SearchSummary) -> Iterator[str]:
-    yield from ("", "## Weak spots", "", _text(words.sentence(search.total)))
+def _search_lines(search: SearchSummary) -> Iterator[str]:
+    yield from ("", "## Weak spots", "", _escape(words.as_sentence(search.total)))
     if search.weak_spots:
         yield ""
     for spot in search.weak_spots:
-        yield f"{spot.number}. **{_text(spot.name)}** {_text(spot.effect)}. {_text(words.sentence(spot.evidence))}"
+        yield (
+            f"{spot.number}. **{_escape(spot.name)}** {_escape(spot.effect)}. "
+            f"{_escape(words.as_sentence(spot.evidence))}"
+        )
     for title, notes in (("Warnings", search.warnings), ("Other faults and pairs", search.others)):
         if notes:
             yield from ("", f"## {title}", "")
-            yield from (f"- {_coded(in_a_line(note))}" for note in notes)
+            yield from (f"- {_escape_outside_code(format_note(note))}" for note in notes)
     if search.risk:
         yield from ("", search.risk)
 
@@ -90,14 +96,16 @@ def _table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[st
     for row in (headers, ["---"] * len(headers)):
         yield f"| {' | '.join(row)} |"
     for row in rows:
-        yield f"| {' | '.join(map(_text, row))} |"
+        yield f"| {' | '.join(map(_escape, row))} |"
 
 
-def _coded(text: str) -> str:
+def _escape_outside_code(text: str) -> str:
     """Escape a text, but keep the code spans between backticks."""
-    return "".join(f"`{fragment}`" if index % 2 else _text(fragment) for index, fragment in enumerate(text.split("`")))
+    return "".join(
+        f"`{fragment}`" if index % 2 else _escape(fragment) for index, fragment in enumerate(text.split("`"))
+    )
 
 
-def _text(text: str) -> str:
+def _escape(text: str) -> str:
     """Join a text into one line, and escape all characters that Markdown would interpret."""
-    return _SPECIAL.sub(r"\\\1", " ".join(text.splitlines()))
+    return _SPECIAL_CHARACTERS.sub(r"\\\1", " ".join(text.splitlines()))

@@ -21,7 +21,7 @@ def tag(name: str, *children: str | None, **attributes: str | float | None) -> M
             `class_`, and other underscores become hyphens.
     """
     attribute_text = "".join(
-        f' {key.rstrip("_").replace("_", "-")}="{escape(_number(value))}"'
+        f' {key.rstrip("_").replace("_", "-")}="{escape(_format_attribute(value))}"'
         for key, value in attributes.items()
         if value is not None
     )
@@ -35,5 +35,5 @@ def join(*parts: str | None) -> Markup:
     return Markup("".join(part if isinstance(part, Markup) else escape(part) for part in parts if part is not None))
 
 
-def _number(value: str | float) -> str:
+def _format_attribute(value: str | float) -> str:
     return value if isinstance(value, str) else f"{value:.4f}".rstrip("0").rstrip(".")

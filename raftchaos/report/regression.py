@@ -16,34 +16,35 @@ from raftchaos.model.documents import API_VERSION, OrchestrationSpec
 from raftchaos.model.hiding import HIDDEN
 from raftchaos.model.hooks import Hook
 from raftchaos.model.load_document import Load
-from raftchaos.model.part import Part, fields_of
-from raftchaos.model.probes import declared, traffic
-from raftchaos.model.proxy_faults.explore import ON_BYTES
-from raftchaos.model.resolved import Askers, Phase, ResolvedOrchestration, ResolvedProbe, TargetRule
+from raftchaos.model.part import SpecModel, document_fields
+from raftchaos.model.probes import probe_type as declared
+from raftchaos.model.probes import traffic
+from raftchaos.model.proxy_faults.explore import BYTE_STREAM_TYPES
+from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
 from raftchaos.model.safety import Safety
 from raftchaos.model.steady_state import Probe
 from raftchaos.model.targets import TargetNodes
-from raftchaos.model.weak_spots import Candidate, Exploration, Reach, WeakSpot
+from raftchaos.model.weak_spots import Candidate, Exploration, ProxyReach, WeakSpot
 from raftchaos.records.record import to_plain
-from raftchaos.report.weak_spots import weak_spots
+from raftchaos.report.weak_spots import describe_weak_spots
 
 Json = dict[str, Any]
 
-_SECONDS: Final = 30
+_STEP_SECONDS: Final = 30
 """The duration of the step, which is several times the burst of failures that a probe tolerates."""
 
 
-class Regression(NamedTuple):
+class RegressionExperiment(NamedTuple):
     """A generated experiment, with the remarks that accompany it."""
 
     remarks: list[str]
     """The lines that a user should read before running the experiment."""
     document: Json
-    incomplete: bool
+    needs_secrets: bool
     """Whether the document contains placeholders for secrets, which reports do not include."""
 
 
-def regression(report: TaskReport, number: int) -> Regression:
+def regression_experiment(report: TaskReport, number: int) -> RegressionExperiment:
     """Return the experiment that reproduces a weak spot.
 
     It injects the faults of the weak spot into all requests, and keeps the steady state, loads, hooks, nodes and safety
@@ -70,18 +71,22 @@ def regression(report: TaskReport, number: int) -> Regression:
             hint="run the search again, without `enableReporting: false`",
         )
     spot = spots[number - 1]
-    description = weak_spots(task.exploration, task.findings)[number - 1]
+    description = describe_weak_spots(task.exploration, task.findings)[number - 1]
     candidates = [task.exploration.candidates[index] for index in spot.faults]
     reach_by_proxy = {reach.proxy: reach for reach in task.findings.reach}
     fault_documents = [
-        _fault(candidate.proxy, fault)
+        _fault_document(candidate.proxy, fault)
         for candidate in candidates
-        for fault in _as_injected(candidate, reach_by_proxy.get(candidate.proxy))
+        for fault in _faults_per_protocol(candidate, reach_by_proxy.get(candidate.proxy))
     ]
-    step = {"name": description.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": fault_documents}
+    step = {
+        "name": description.name[: limits.MAX_NAME_LENGTH].strip(),
+        "durationSeconds": _STEP_SECONDS,
+        "faults": fault_documents,
+    }
     question = f"Does the service survive {' and '.join(map(str, candidates))}?"
     spec = _spec(report.experiment, task.exploration, question, step)
-    name = re.sub("[^a-z0-9]+", "-", "-and-".join(map(str, candidates)).lower())[: limits.NAME].strip("-")
+    name = re.sub("[^a-z0-9]+", "-", "-and-".join(map(str, candidates)).lower())[: limits.MAX_NAME_LENGTH].strip("-")
     document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": {"name": name}, "spec": spec}
     needs_secrets = HIDDEN in str(spec)
     remarks = [
@@ -91,11 +96,11 @@ def regression(report: TaskReport, number: int) -> Regression:
     ]
     if needs_secrets:
         remarks.append(f"Replace each {HIDDEN} before you run it: reports do not contain secrets.")
-    return Regression([" ".join(line.split()) for line in remarks], _whole_numbers(document), needs_secrets)
+    return RegressionExperiment([" ".join(line.split()) for line in remarks], _with_integers(document), needs_secrets)
 
 
 def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
-    comparison = "Like" if exploration.one_by_one else "Unlike"
+    comparison = "Like" if exploration.is_sequential else "Unlike"
     yield f"{comparison} the search, this injects the faults into all requests, until the steady state breaks."
     if spot.endpoints:
         yield f"If few of them are {spot.endpoints[0]}, send more of those with `load`."
@@ -106,20 +111,22 @@ def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
 def _spec(search: ResolvedOrchestration, exploration: Exploration, question: str, step: Json) -> Json:
     targets = to_plain(search.targets) | {"onNoTargets": search.on_no_targets.value}
     safety = to_plain(search.limits) | {"requireApproval": search.require_approval}
-    loads = [{"name": load.name, **to_plain(load.sends), "from": _nodes(load.sent_by)} for load in search.load]
-    hooks = [{"at": [event.value for event in hook.at], **_asked(hook.asks)} for hook in search.hooks]
+    loads = [{"name": load.name, **to_plain(load.sends), "from": _node_selector(load.sent_by)} for load in search.load]
+    hooks = [{"at": [event.value for event in hook.at], **_probe_document(hook.asks)} for hook in search.hooks]
     spec = {
         "description": question,
         "environment": search.environment or None,
-        "targetNodes": _said(TargetNodes, targets) or None,
-        "load": [_said(Load, load) for load in loads],
-        "steadyState": [_said(Probe, _asked(probe)) for probe in _steady_state(search, exploration)],
+        "targetNodes": _without_defaults(TargetNodes, targets) or None,
+        "load": [_without_defaults(Load, load) for load in loads],
+        "steadyState": [
+            _without_defaults(Probe, _probe_document(probe)) for probe in _steady_state(search, exploration)
+        ],
         "recoverWithinSeconds": search.recover_within_seconds,
         "steps": [step],
-        "hooks": [_said(Hook, hook) for hook in hooks],
-        "safety": _said(Safety, safety) or None,
+        "hooks": [_without_defaults(Hook, hook) for hook in hooks],
+        "safety": _without_defaults(Safety, safety) or None,
     }
-    return _said(OrchestrationSpec, spec)
+    return _without_defaults(OrchestrationSpec, spec)
 
 
 def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> Iterator[ResolvedProbe]:
@@ -134,7 +141,7 @@ def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> It
     for probe in search.steady_state:
         is_entry_probe = probe.parameters.get("proxy") == exploration.entry
         if probe.type == traffic.PROBE.type and (is_entry_probe or "load" in probe.parameters):
-            during = tuple(phase for phase in Phase if phase in (*probe.during, Phase.CHAOS))
+            during = tuple(phase for phase in ProbePhase if phase in (*probe.during, ProbePhase.CHAOS))
             yield replace(
                 probe, during=during, expect={**objectives, **probe.expect} if is_entry_probe else probe.expect
             )
@@ -142,53 +149,53 @@ def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> It
             yield probe
 
 
-def _asked(probe: ResolvedProbe) -> Json:
+def _probe_document(probe: ResolvedProbe) -> Json:
     """Return a probe, or the request of a hook, in the form that it has in a document."""
     probe_type = declared(probe.type)
     return {
         **to_plain(probe),
-        "parameters": _said(probe_type.parameters, probe.parameters),
-        "expect": _said(probe_type.expect, probe.expect),
+        "parameters": _without_defaults(probe_type.parameters, probe.parameters),
+        "expect": _without_defaults(probe_type.expect, probe.expect),
         "during": [phase.value for phase in probe.during],
-        "from": _nodes(probe.asked_by),
+        "from": _node_selector(probe.asked_by),
         "timeoutSeconds": probe.timeout_seconds,
     }
 
 
-def _nodes(rule: Askers | TargetRule) -> Any:
-    return rule.value if isinstance(rule, Askers) else to_plain(rule)
+def _node_selector(rule: SourcePolicy | TargetRule) -> Any:
+    return rule.value if isinstance(rule, SourcePolicy) else to_plain(rule)
 
 
-def _as_injected(candidate: Candidate, reach: Reach | None) -> list[CandidateFault]:
+def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list[CandidateFault]:
     """Return one fault for each protocol that the proxy carried. Only a search translates faults between protocols."""
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
     http = over_http(fault, in_turns=candidate.everybody)
-    grpc = over_grpc(fault) if reach.calls and candidate.type not in ON_BYTES else None
+    grpc = over_grpc(fault) if reach.calls and candidate.type not in BYTE_STREAM_TYPES else None
     if grpc is None:
         return [http]
     return [http, grpc] if reach.calls < reach.requests else [grpc]
 
 
-def _fault(proxy: str, fault: CandidateFault) -> Json:
+def _fault_document(proxy: str, fault: CandidateFault) -> Json:
     """Return a fault in the form that it has in a document. Durations and status codes are kept even if default."""
-    parameters = fault.parameters.complete()
-    non_defaults = _said(type(fault.parameters), parameters)
+    parameters = fault.parameters.to_document()
+    non_defaults = _without_defaults(type(fault.parameters), parameters)
     strengths = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
     return {"type": fault.type, "parameters": {"proxy": proxy, **strengths, **non_defaults}}
 
 
-def _said(model: type[Part], values: Mapping[str, Any]) -> Json:
+def _without_defaults(model: type[SpecModel], values: Mapping[str, Any]) -> Json:
     """Return the values that a person would write: the fields of the model that differ from their defaults."""
-    defaults = {field.word: field.default for field in fields_of(model)}
+    defaults = {field.key: field.default for field in document_fields(model)}
     return {name: value for name, value in values.items() if name in defaults and value not in (None, defaults[name])}
 
 
-def _whole_numbers(data: Any) -> Any:
+def _with_integers(data: Any) -> Any:
     """Return the data with whole floats as integers, such as 30 instead of 30.0."""
     if isinstance(data, Mapping):
-        return {name: _whole_numbers(value) for name, value in data.items()}
+        return {name: _with_integers(value) for name, value in data.items()}
     if isinstance(data, list | tuple):
-        return [*map(_whole_numbers, data)]
+        return [*map(_with_integers, data)]
     return int(data) if isinstance(data, float) and data.is_integer() else data

@@ -15,64 +15,67 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.report import NoteKind, ReportedWeakSpot, SearchNote, SearchSummary
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.statuses import FINAL
+from raftchaos.model.statuses import FINAL_TASK_STATUSES
 from raftchaos.model.weak_spots import (
-    HELD,
-    NOWHERE,
-    RISK,
-    Arm,
-    Cell,
-    Doubt,
-    Ending,
+    ALPHA,
+    HEADER_MISSING_MESSAGES,
+    MAX_TOLERATED_FAILURE_SHARE,
+    ArmResult,
     Exploration,
-    Faults,
+    ExplorationEndReason,
+    FaultSet,
+    FaultSetResult,
+    FaultSetState,
     Findings,
-    Passing,
-    Reach,
-    State,
+    HeaderPropagation,
+    ProxyReach,
+    UndecidedReason,
     WeakSpot,
-    to_settle,
+    fault_sets_to_settle,
 )
-from raftchaos.report.words import few, length, many
+from raftchaos.report.words import format_count, format_duration, format_names
 
-_CELLS: Final = "cells"
+_SHED_CELLS: Final = "cells"
 """The entry in a task's `shed` that says that its cells were dropped to save space."""
-_RETRIED: Final = 1.5
+_MIN_RETRY_FACTOR: Final = 1.5
 """The growth in the number of requests that indicates retries. A smaller factor is noise."""
-_WORST: Final = 3
+_MAX_STRAIN_NOTES: Final = 3
 """The number of strains of each kind that get their own note."""
-_UNSETTLED: Final = (State.OPEN, State.SUSPECTED)
-_MARKED: Final = (Passing.ARRIVES, Passing.SOMETIMES)
-_WHOLE: Final = {2: "both", 3: "all three"}
-_PASS_ON: Final = "let each service on the way copy the header `{header}` into its own requests"
-_PASSING: Final = {
-    Passing.SOMETIMES: (
+_UNSETTLED_STATES: Final = (FaultSetState.OPEN, FaultSetState.SUSPECTED)
+_HEADER_ARRIVES: Final = (HeaderPropagation.ARRIVES, HeaderPropagation.SOMETIMES)
+_FULL_SET_LABELS: Final = {2: "both", 3: "all three"}
+_PROPAGATION_ADVICE: Final = "let each service on the way copy the header `{header}` into its own requests"
+_HEADER_WARNINGS: Final = {
+    HeaderPropagation.SOMETIMES: (
         "the header arrives only with some requests, so weak spots may be missed",
         "look for retries, thread pools and queues that lose the header `{header}`",
     ),
-    Passing.DROPPED: ("not searched, as the header is dropped on the way", _PASS_ON),
-    Passing.REWRITTEN: ("not searched, as the header is rewritten on the way", f"{_PASS_ON}, unchanged"),
-    Passing.NOT_HTTP: (
+    HeaderPropagation.DROPPED: ("not searched, as the header is dropped on the way", _PROPAGATION_ADVICE),
+    HeaderPropagation.REWRITTEN: (
+        "not searched, as the header is rewritten on the way",
+        f"{_PROPAGATION_ADVICE}, unchanged",
+    ),
+    HeaderPropagation.NOT_HTTP: (
         "not searched, as the traffic there is not HTTP",
         "name such proxies in `explore.everybody`: then all requests get their faults, one fault at a time",
     ),
-    Passing.UNUSED: (
+    HeaderPropagation.UNUSED: (
         "not searched, as no request arrived",
         "let your service connect to each proxy, and send requests that need it",
     ),
 }
-_NOWHERE: Final = (f"not searched, as {NOWHERE[0]}", NOWHERE[1])
-_CUT_SHORT: Final = {
-    Ending.BUDGET: "; that is all that `failedRequestsAtMost` allows",
-    Ending.FULL: "; no more weak spots can be stored",
+_ARRIVES_NOWHERE_WARNING: Final = (f"not searched, as {HEADER_MISSING_MESSAGES[0]}", HEADER_MISSING_MESSAGES[1])
+_ENDING_SUFFIXES: Final = {
+    ExplorationEndReason.BUDGET: "; that is all that `failedRequestsAtMost` allows",
+    ExplorationEndReason.FULL: "; no more weak spots can be stored",
 }
-_WHILE_LOOKING: Final = _PASSING | {
-    Passing.UNUSED: (
+_DRY_RUN_HEADER_WARNINGS: Final = _HEADER_WARNINGS | {
+    HeaderPropagation.UNUSED: (
         "no request arrived while no fault was active",
         "that is fine for a fallback, otherwise let your service connect to the proxy",
     )
 }
-_STRAINS: Final = {
+_STRAIN_TEXTS: Final = {
     NoteKind.RETRIES: (
         "retries multiply",
         "1 failed request to {proxy} becomes {times}",
@@ -84,131 +87,145 @@ _STRAINS: Final = {
         "shorten the timeout, or try it for all requests: pools and queues may fill",
     ),
 }
-_DOUBTS: Final = {
-    Doubt.RARE: (
+_UNDECIDED_TEXTS: Final = {
+    UndecidedReason.RARE: (
         "too few requests used them",
         "send more such requests with `load`, or raise `customersPercent` or `deadlineSeconds`",
     ),
-    Doubt.FAILS_SOMETIMES: (
+    UndecidedReason.FAILS_SOMETIMES: (
         "some requests failed, too many to pass but too few to prove a weak spot",
         "inject them for all requests, in an experiment with `steps`",
     ),
-    Doubt.ERROR_TEXT: (
+    UndecidedReason.ERROR_TEXT: (
         "responses differ from those without faults in a status, a redirect, or a text that looks like an error",
         "if it is one, name the text or the redirect's address in `explore.errorTexts`, or return a 5xx status",
     ),
-    Doubt.NO_EFFECT: (
+    UndecidedReason.NO_EFFECT: (
         "a fault had no effect on most requests",
         "choose one that fits the protocol and the responses at its proxy, or give it `proxies`",
     ),
-    Doubt.NONE: ("there is not enough evidence", "search for longer"),
+    UndecidedReason.NONE: ("there is not enough evidence", "search for longer"),
 }
 
 
-def summary_of(task: TaskView) -> SearchSummary | None:
+def summarize_search(task: TaskView) -> SearchSummary | None:
     """Return the summary of a search that has begun, or None for any other task."""
     if task.exploration is None or task.findings is None or not task.started_ms:
         return None
     recorded = {cell.faults for cell in task.findings.cells}
-    unrecorded = (cell.faults for cell in to_settle(task.exploration, task.findings) if cell.faults not in recorded)
-    summary = replace(_summary(task.exploration, task.findings), without_cell=tuple(unrecorded))
-    if task.status not in FINAL:
-        _, progress_text = progress(task.exploration, task.findings)
+    unrecorded = (
+        cell.faults for cell in fault_sets_to_settle(task.exploration, task.findings) if cell.faults not in recorded
+    )
+    summary = replace(_summarize_findings(task.exploration, task.findings), without_cell=tuple(unrecorded))
+    if task.status not in FINAL_TASK_STATUSES:
+        _, progress_text = search_progress(task.exploration, task.findings)
         return replace(summary, progress=progress_text)
-    if _CELLS in (task.shed or ()):
+    if _SHED_CELLS in (task.shed or ()):
         # Without their cells, all sets would appear to be unsettled.
         return replace(summary, others=())
     return summary
 
 
-def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
+def _summarize_findings(exploration: Exploration, findings: Findings) -> SearchSummary:
     if exploration.look_only:
-        return _looked(exploration, findings)
-    cells = _cells(exploration, findings)
-    has_results = findings.weak_spots or any(cell.state is State.HELD for cell in cells)
+        return _summarize_dry_run(exploration, findings)
+    cells = _searchable_cells(exploration, findings)
+    has_results = findings.weak_spots or any(cell.state is FaultSetState.HELD for cell in cells)
     risk = (
-        f"The chance that any weak spot is false is at most {_percent(RISK)}, "
+        f"The chance that any weak spot is false is at most {_percent(ALPHA)}, "
         "and so is the chance that anything only seems to hold."
     )
     return SearchSummary(
-        total=_total(exploration, findings),
-        weak_spots=weak_spots(exploration, findings),
-        warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings)),
-        others=tuple(_others(exploration, cells)),
-        risk=risk if has_results and not exploration.one_by_one else "",
+        total=_format_totals(exploration, findings),
+        weak_spots=describe_weak_spots(exploration, findings),
+        warnings=(*_strain_notes(exploration, findings), *_unsearched_notes(exploration, findings)),
+        others=tuple(_cell_notes(exploration, cells)),
+        risk=risk if has_results and not exploration.is_sequential else "",
     )
 
 
-def weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWeakSpot, ...]:
+def describe_weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWeakSpot, ...]:
     """Return the descriptions of the weak spots, numbered in the order in which they were found."""
     return tuple(
         ReportedWeakSpot(
             number,
-            name_of(exploration, spot.faults),
+            format_fault_set(exploration, spot.faults),
             _effect(spot),
-            " | ".join(_arm(exploration, spot, arm) for arm in _in_order(spot)),
+            " | ".join(_format_arm(exploration, spot, arm) for arm in _ordered_arms(spot)),
         )
         for number, spot in enumerate(findings.weak_spots, start=1)
     )
 
 
-def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
+def search_progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
     """Return the progress of a running search, as a fraction from 0 to 1 and as a line of text."""
     if exploration.look_only:
-        return 0.0, f"observing, without any fault: {_count(findings.requests, 'request')} so far"
-    if not (findings.requests or exploration.one_by_one):
+        return 0.0, f"observing, without any fault: {_count_noun(findings.requests, 'request')} so far"
+    if not (findings.requests or exploration.is_sequential):
         return 0.0, f"waiting for requests at the proxy {exploration.entry}"
-    cells = _cells(exploration, findings)
-    settled = sum(cell.state not in _UNSETTLED for cell in cells)
-    suspected = [name_of(exploration, cell.faults) for cell in cells if cell.state is State.SUSPECTED]
+    cells = _searchable_cells(exploration, findings)
+    settled = sum(cell.state not in _UNSETTLED_STATES for cell in cells)
+    suspected = [format_fault_set(exploration, cell.faults) for cell in cells if cell.state is FaultSetState.SUSPECTED]
     clauses = [
-        f"{many(settled)} of {many(len(cells))} faults and pairs settled",
-        _count(len(findings.weak_spots), "weak spot"),
-        f"suspected: {few(suspected)}" if suspected else "",
+        f"{format_count(settled)} of {format_count(len(cells))} faults and pairs settled",
+        _count_noun(len(findings.weak_spots), "weak spot"),
+        f"suspected: {format_names(suspected)}" if suspected else "",
         "" if findings.turn is None else f"now for all requests: {exploration.candidates[findings.turn]}",
-        f"{_about(findings.remaining_seconds)} left" if findings.remaining_seconds else "",
+        f"{_format_estimate(findings.remaining_seconds)} left" if findings.remaining_seconds else "",
     ]
     return settled / max(len(cells), 1), "; ".join(filter(None, clauses))
 
 
-def in_lines(search: SearchSummary) -> list[str]:
+def summary_lines(search: SearchSummary) -> list[str]:
     """Return a summary as lines of plain text."""
-    notes = map(in_a_line, (*search.warnings, *search.others))
-    return [search.total, *map(found, search.weak_spots), *notes, *filter(None, [search.risk, search.progress])]
+    notes = map(format_note, (*search.warnings, *search.others))
+    return [
+        search.total,
+        *map(format_weak_spot, search.weak_spots),
+        *notes,
+        *filter(None, [search.risk, search.progress]),
+    ]
 
 
-def found(spot: ReportedWeakSpot) -> str:
+def format_weak_spot(spot: ReportedWeakSpot) -> str:
     """Format a weak spot as one line."""
     return f"weak spot {spot.number}: {spot.name} {spot.effect} ({spot.evidence})"
 
 
-def in_a_line(note: SearchNote) -> str:
+def format_note(note: SearchNote) -> str:
     """Format a note as one line, with its subject and its advice."""
     advice = f"; {note.advice}" if note.advice else ""
     return f"{note.subject}: {note.text}{advice}"
 
 
-def name_of(exploration: Exploration, faults: Faults) -> str:
+def format_fault_set(exploration: Exploration, faults: FaultSet) -> str:
     """Format a set of faults, such as `prices down + catalogue down`."""
     return " + ".join(str(exploration.candidates[index]) for index in faults)
 
 
-def _looked(exploration: Exploration, findings: Findings) -> SearchSummary:
+def _summarize_dry_run(exploration: Exploration, findings: Findings) -> SearchSummary:
     """Return the summary of a dry run, which describes what a real search would encounter."""
     if not findings.requests:
         advice = "point your clients at it, or add `load`"
         warning = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request reached the entry proxy", advice)
-        return SearchSummary(f"observed for {length(findings.seconds)}, without any fault", (), (warning,), (), "")
-    total = f"observed {_count(findings.requests, 'request')} in {length(findings.seconds)}, without any fault"
+        return SearchSummary(
+            f"observed for {format_duration(findings.seconds)}, without any fault", (), (warning,), (), ""
+        )
+    total = (
+        f"observed {_count_noun(findings.requests, 'request')} in {format_duration(findings.seconds)}, "
+        "without any fault"
+    )
     notes = (SearchNote(NoteKind.OUTLOOK, subject, text) for subject, text in _outlook(exploration, findings) if text)
-    return SearchSummary(total, (), tuple(_not_searched(exploration, findings)), tuple(notes), "")
+    return SearchSummary(total, (), tuple(_unsearched_notes(exploration, findings)), tuple(notes), "")
 
 
 def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str, str]]:
     """Yield the subject and the text of each prediction of a dry run. The text may be empty."""
-    global_proxies = [reach.proxy for reach in findings.reach if _in_turns(exploration, reach)]
+    global_proxies = [reach.proxy for reach in findings.reach if _has_global_faults(exploration, reach)]
     header_proxies = [
-        reach.proxy for reach in findings.reach if reach.passing in _MARKED and reach.proxy not in global_proxies
+        reach.proxy
+        for reach in findings.reach
+        if reach.passing in _HEADER_ARRIVES and reach.proxy not in global_proxies
     ]
     yield f"the header `{exploration.header}` arrives at", ", ".join(header_proxies) or "no proxy"
     yield "faults for all requests, one at a time, at", ", ".join(global_proxies)
@@ -226,37 +243,37 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
     separate_pairs = [
         " + ".join(pair) for pair in combinations(header_proxies, 2) if requests_by_proxies.get(frozenset(pair)) == 0
     ]
-    yield "not used together while nothing fails", few(separate_pairs)
+    yield "not used together while nothing fails", format_names(separate_pairs)
     remaining_seconds = findings.remaining_seconds
     yield (
         "the search will take",
-        "unknown, as there were too few requests" if remaining_seconds is None else _about(remaining_seconds),
+        "unknown, as there were too few requests" if remaining_seconds is None else _format_estimate(remaining_seconds),
     )
 
 
-def _total(exploration: Exploration, findings: Findings) -> str:
-    suffix = _CUT_SHORT.get(findings.ending, "")
-    spots = _count(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
+def _format_totals(exploration: Exploration, findings: Findings) -> str:
+    suffix = _ENDING_SUFFIXES.get(findings.ending, "")
+    spots = _count_noun(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
     if not findings.requests:
-        return f"{spots} in {length(findings.seconds)}; no request took part"
+        return f"{spots} in {format_duration(findings.seconds)}; no request took part"
     failed = "failed" if exploration.late_ms is None else "failed or took too long"
     return (
-        f"{spots} in {length(findings.seconds)}; "
-        f"{many(findings.participants)} of {_count(findings.requests, 'request')} took part, "
-        f"and {many(findings.failed) if findings.failed else 'none'} {failed} with a fault{suffix}"
+        f"{spots} in {format_duration(findings.seconds)}; "
+        f"{format_count(findings.participants)} of {_count_noun(findings.requests, 'request')} took part, "
+        f"and {format_count(findings.failed) if findings.failed else 'none'} {failed} with a fault{suffix}"
     )
 
 
-def _is_late(spot: WeakSpot) -> bool:
+def _is_mostly_slow(spot: WeakSpot) -> bool:
     return bool(spot.arms) and 2 * spot.arms[0].late > spot.arms[0].failed
 
 
 def _effect(spot: WeakSpot) -> str:
-    endpoints = few(spot.endpoints) or "the service"
-    return f"makes {endpoints} too slow" if _is_late(spot) else f"breaks {endpoints}"
+    endpoints = format_names(spot.endpoints) or "the service"
+    return f"makes {endpoints} too slow" if _is_mostly_slow(spot) else f"breaks {endpoints}"
 
 
-def _in_order(spot: WeakSpot) -> list[Arm]:
+def _ordered_arms(spot: WeakSpot) -> list[ArmResult]:
     """Return the arm of the full set, followed by the others in the order of the faults in the set's name.
 
     For a pair, each other arm has one fault alone. For three faults, each other arm omits one.
@@ -264,145 +281,169 @@ def _in_order(spot: WeakSpot) -> list[Arm]:
     return [*spot.arms[:1], *sorted(spot.arms[1:], key=lambda arm: arm.faults, reverse=len(spot.faults) > 2)]
 
 
-def _arm(exploration: Exploration, spot: WeakSpot, arm: Arm) -> str:
+def _format_arm(exploration: Exploration, spot: WeakSpot, arm: ArmResult) -> str:
     is_full_set = arm.faults == spot.faults
     if is_full_set:
-        label = _WHOLE.get(len(arm.faults), "with it")
+        label = _FULL_SET_LABELS.get(len(arm.faults), "with it")
     elif len(arm.faults) == 1:
-        label = f"only {name_of(exploration, arm.faults)}"
+        label = f"only {format_fault_set(exploration, arm.faults)}"
     else:
         omitted = tuple(index for index in spot.faults if index not in arm.faults)
-        label = f"without {name_of(exploration, omitted) if arm.faults else 'it'}"
-    counts = f"{label}: {many(arm.failed)} of {many(arm.requests)}"
-    if not _is_late(spot):
+        label = f"without {format_fault_set(exploration, omitted) if arm.faults else 'it'}"
+    counts = f"{label}: {format_count(arm.failed)} of {format_count(arm.requests)}"
+    if not _is_mostly_slow(spot):
         return f"{counts} failed" if is_full_set else counts
-    median = length(arm.median_ms / 1000) if arm.median_ms >= 1000 else f"{arm.median_ms:.0f} ms"
+    median = format_duration(arm.median_ms / 1000) if arm.median_ms >= 1000 else f"{arm.median_ms:.0f} ms"
     return f"{counts} late or failed, median {median}" if is_full_set else f"{counts}, {median}"
 
 
-def _strains(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
+def _strain_notes(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
     """Yield notes for the worst strains of each kind only, because nearly every slow dependency causes some."""
     retries = {
         strain.fault: strain.calls_with / strain.calls_without for strain in findings.strains if strain.calls_without
     }
-    retries = {index: factor for index, factor in retries.items() if factor >= _RETRIED}
+    retries = {index: factor for index, factor in retries.items() if factor >= _MIN_RETRY_FACTOR}
     waits = {strain.fault: strain.open_factor for strain in findings.strains if strain.piles_up}
     for kind, factors in ((NoteKind.RETRIES, retries), (NoteKind.WAITS, waits)):
-        headline, template, advice = _STRAINS[kind]
+        headline, template, advice = _STRAIN_TEXTS[kind]
         by_severity = sorted(factors, key=lambda index: -factors[index])
-        for index in by_severity[:_WORST]:
+        for index in by_severity[:_MAX_STRAIN_NOTES]:
             fault = exploration.candidates[index]
-            detail = template.format(proxy=fault.proxy, times=_times(factors[index]))
+            detail = template.format(proxy=fault.proxy, times=_format_factor(factors[index]))
             yield SearchNote(kind, str(fault), f"{headline}: {detail}", advice if index == by_severity[0] else "")
-        if remaining := by_severity[_WORST:]:
-            names = few([str(exploration.candidates[index]) for index in remaining])
-            yield SearchNote(kind, names, f"{headline}, too, up to {_times(factors[remaining[0]])} times")
+        if remaining := by_severity[_MAX_STRAIN_NOTES:]:
+            names = format_names([str(exploration.candidates[index]) for index in remaining])
+            yield SearchNote(kind, names, f"{headline}, too, up to {_format_factor(factors[remaining[0]])} times")
 
 
-def _in_turns(exploration: Exploration, reach: Reach) -> bool:
+def _has_global_faults(exploration: Exploration, reach: ProxyReach) -> bool:
     has_global_candidate = any(
         candidate.everybody and candidate.proxy == reach.proxy for candidate in exploration.candidates
     )
-    return has_global_candidate and reach.passing is not Passing.UNUSED
+    return has_global_candidate and reach.passing is not HeaderPropagation.UNUSED
 
 
-def _not_searched(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
+def _unsearched_notes(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
     """Yield a warning for each reason why proxies could not be searched."""
-    warnings = _WHILE_LOOKING if exploration.look_only else _PASSING
+    warnings = _DRY_RUN_HEADER_WARNINGS if exploration.look_only else _HEADER_WARNINGS
     for passing, templates in warnings.items():
         proxies = [
-            reach.proxy for reach in findings.reach if reach.passing is passing and not _in_turns(exploration, reach)
+            reach.proxy
+            for reach in findings.reach
+            if reach.passing is passing and not _has_global_faults(exploration, reach)
         ]
         if not proxies:
             continue
-        arrives_nowhere = passing is Passing.DROPPED and findings.arrives_nowhere
-        text_template, advice_template = _NOWHERE if arrives_nowhere else templates
+        arrives_nowhere = passing is HeaderPropagation.DROPPED and findings.header_reaches_no_proxy
+        text_template, advice_template = _ARRIVES_NOWHERE_WARNING if arrives_nowhere else templates
         text = text_template.format(header=exploration.header, entry=exploration.entry)
         advice = advice_template.format(header=exploration.header, entry=exploration.entry)
         yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
-    if names := ", ".join(exploration.never_at_once):
+    if names := ", ".join(exploration.mutually_exclusive_proxies):
         text = "not tried together, as their faults are injected one at a time"
         yield SearchNote(NoteKind.NOT_SEARCHED, names, text, "if one stands in for another, try that with `steps`")
 
 
-def _cells(exploration: Exploration, findings: Findings) -> list[Cell]:
+def _searchable_cells(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
     """Return the cells that the search has to settle, except those of unsearched proxies, which get a warning."""
     unsearched_proxies = {
-        reach.proxy for reach in findings.reach if reach.passing not in _MARKED and not _in_turns(exploration, reach)
+        reach.proxy
+        for reach in findings.reach
+        if reach.passing not in _HEADER_ARRIVES and not _has_global_faults(exploration, reach)
     }
     unsearched_faults = {
         index for index, candidate in enumerate(exploration.candidates) if candidate.proxy in unsearched_proxies
     }
-    return [cell for cell in to_settle(exploration, findings) if unsearched_faults.isdisjoint(cell.faults)]
+    return [cell for cell in fault_sets_to_settle(exploration, findings) if unsearched_faults.isdisjoint(cell.faults)]
 
 
-def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchNote]:
+def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> Iterator[SearchNote]:
     """Yield the notes for the sets that are not weak spots, grouped by their state."""
 
-    def format_sets(group: Sequence[Cell]) -> str:
-        return few([name_of(exploration, cell.faults) for cell in group])
+    def format_sets(group: Sequence[FaultSetResult]) -> str:
+        return format_names([format_fault_set(exploration, cell.faults) for cell in group])
 
-    if held := [cell for cell in cells if cell.state is State.HELD]:
-        text = f"{_sets(held)}: less than {_percent(HELD)} of the requests that meet one of them fail"
+    if held := [cell for cell in cells if cell.state is FaultSetState.HELD]:
+        text = (
+            f"{_count_sets(held)}: "
+            f"less than {_percent(MAX_TOLERATED_FAILURE_SHARE)} of the requests that meet one of them fail"
+        )
         if global_proxies := sorted({candidate.proxy for candidate in exploration.candidates if candidate.everybody}):
-            text += f"; every request counts as one that meets {few(global_proxies)}"
-        text = f"{_sets(held)}: the steady state held while all requests had it" if exploration.one_by_one else text
+            text += f"; every request counts as one that meets {format_names(global_proxies)}"
+        text = (
+            f"{_count_sets(held)}: the steady state held while all requests had it"
+            if exploration.is_sequential
+            else text
+        )
         yield SearchNote(NoteKind.HELD, "held", text)
-    for cause, (explanation, advice) in _DOUBTS.items():
-        if undecided := [cell for cell in cells if cell.state is State.UNDECIDED and cell.doubt is cause]:
+    for cause, (explanation, advice) in _UNDECIDED_TEXTS.items():
+        if undecided := [cell for cell in cells if cell.state is FaultSetState.UNDECIDED and cell.doubt is cause]:
             # Single faults come first. Every pair with such a fault is undecided too, and would otherwise hide it.
             undecided.sort(key=lambda cell: (len(cell.faults), -cell.failed, cell.touched))
-            examples = [f"{name_of(exploration, cell.faults)} ({_seen(cell)})" for cell in undecided]
+            examples = [
+                f"{format_fault_set(exploration, cell.faults)} ({_format_cell_counts(cell)})" for cell in undecided
+            ]
             yield SearchNote(
-                NoteKind.UNDECIDED, "undecided", f"{_sets(undecided)}, as {explanation}: {few(examples)}", advice
+                NoteKind.UNDECIDED,
+                "undecided",
+                f"{_count_sets(undecided)}, as {explanation}: {format_names(examples)}",
+                advice,
             )
-    if unsettled := [cell for cell in cells if cell.state in _UNSETTLED]:
-        unsettled.sort(key=lambda cell: cell.state is not State.SUSPECTED)
-        yield SearchNote(NoteKind.OPEN, "not settled", f"{_sets(unsettled)}: {format_sets(unsettled)}")
-    unreached = [cell for cell in cells if cell.state is State.NEVER_TOGETHER]
+    if unsettled := [cell for cell in cells if cell.state in _UNSETTLED_STATES]:
+        unsettled.sort(key=lambda cell: cell.state is not FaultSetState.SUSPECTED)
+        yield SearchNote(NoteKind.OPEN, "not settled", f"{_count_sets(unsettled)}: {format_sets(unsettled)}")
+    unreached = [cell for cell in cells if cell.state is FaultSetState.NEVER_TOGETHER]
     unreached_singles = [cell for cell in unreached if len(cell.faults) == 1]
     # A fault that no request reaches alone belongs to a fallback, which requests use once another proxy fails.
     fallbacks = {cell.faults[0] for cell in unreached_singles}
     fallback_pairs = [cell for cell in unreached if len(cell.faults) > 1 and not fallbacks.isdisjoint(cell.faults)]
     if unreached_singles:
         also = (
-            f"; also {_sets(fallback_pairs)} with {'them' if unreached_singles[1:] else 'it'}" if fallback_pairs else ""
+            f"; also {_count_sets(fallback_pairs)} with {'them' if unreached_singles[1:] else 'it'}"
+            if fallback_pairs
+            else ""
         )
         yield SearchNote(
             NoteKind.NEVER_TOGETHER, "not reached without another fault", f"{format_sets(unreached_singles)}{also}"
         )
     if pairs := [cell for cell in unreached if fallbacks.isdisjoint(cell.faults)]:
-        yield SearchNote(NoteKind.NEVER_TOGETHER, "never used by one request", f"{_sets(pairs)}: {format_sets(pairs)}")
+        yield SearchNote(
+            NoteKind.NEVER_TOGETHER, "never used by one request", f"{_count_sets(pairs)}: {format_sets(pairs)}"
+        )
     if exploration.known:
-        accepted = few([name_of(exploration, faults) for faults in exploration.known])
+        accepted = format_names([format_fault_set(exploration, faults) for faults in exploration.known])
         yield SearchNote(NoteKind.KNOWN, "known, and not tried", accepted)
 
 
-def _seen(cell: Cell) -> str:
-    return f"{many(cell.failed)} of {many(cell.touched)} failed" if cell.failed else _count(cell.touched, "request")
+def _format_cell_counts(cell: FaultSetResult) -> str:
+    return (
+        f"{format_count(cell.failed)} of {format_count(cell.touched)} failed"
+        if cell.failed
+        else _count_noun(cell.touched, "request")
+    )
 
 
-def _sets(cells: Sequence[Cell]) -> str:
+def _count_sets(cells: Sequence[FaultSetResult]) -> str:
     """Return a phrase such as `4 single faults and 5 pairs`."""
     pairs = sum(len(cell.faults) > 1 for cell in cells)
     counts = ((len(cells) - pairs, "single fault"), (pairs, "pair"))
-    return " and ".join(_count(count, noun) for count, noun in counts if count) or "no fault"
+    return " and ".join(_count_noun(count, noun) for count, noun in counts if count) or "no fault"
 
 
-def _count(count: int, noun: str) -> str:
+def _count_noun(count: int, noun: str) -> str:
     plural = "s" if count > 1 else ""
-    return f"{many(count) if count else 'no'} {noun}{plural}"
+    return f"{format_count(count) if count else 'no'} {noun}{plural}"
 
 
 def _percent(share: float) -> str:
     return f"{100 * share:g} %"
 
 
-def _times(factor: float) -> str:
-    return many(round(factor)) if factor >= 10 else f"{factor:.1f}".removesuffix(".0")
+def _format_factor(factor: float) -> str:
+    return format_count(round(factor)) if factor >= 10 else f"{factor:.1f}".removesuffix(".0")
 
 
-def _about(seconds: float) -> str:
+def _format_estimate(seconds: float) -> str:
     """Format an estimated duration, rounded so that it does not look more precise than it is."""
     if seconds < 100:
         unit_seconds = 10
@@ -410,4 +451,4 @@ def _about(seconds: float) -> str:
         unit_seconds = 60
     else:
         unit_seconds = 600
-    return f"about {length(max(unit_seconds, round(seconds / unit_seconds) * unit_seconds))}"
+    return f"about {format_duration(max(unit_seconds, round(seconds / unit_seconds) * unit_seconds))}"

@@ -9,37 +9,37 @@ from typing import Any, Final
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport, TrafficPhase
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
-from raftchaos.model.part import fields_of
-from raftchaos.model.runs import AWAY, ON_PROXY, TOUCHED, RunStatus
+from raftchaos.model.part import document_fields
+from raftchaos.model.runs import AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, RunStatus
 from raftchaos.model.statuses import InterruptReason, ReasonCategory, Verdict
 
-SIGNS: Final = {
+VERDICT_SYMBOLS: Final = {
     Verdict.PASSED: "✓",
     Verdict.FAILED: "✕",
     Verdict.INCONCLUSIVE: "?",
     Verdict.OBSERVED: "◉",
 }
-OUTCOMES: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
-_PHASES: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
-ANOMALY: Final = ("since", "where", "what", "explained by the faults")
-_OF = '{endpoint="'
-_END = '"}'
-_SHORTEST: Final = 3
+VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
+_PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
+ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
+_ENDPOINT_LABEL_START = '{endpoint="'
+_ENDPOINT_LABEL_END = '"}'
+_MIN_PHASE_SECONDS: Final = 3
 """A baseline or recovery phase that is shorter than this has too little data to be shown."""
-_RUNS: Final = 200
+_MAX_TABLE_RUNS: Final = 200
 
 
 def headline(report: TaskReport) -> str:
     """Return the explanation of the verdict as a sentence."""
-    return sentence(report.sentence) if report.sentence else "The reason is unknown."
+    return as_sentence(report.sentence) if report.sentence else "The reason is unknown."
 
 
-def sentence(clause: str) -> str:
+def as_sentence(clause: str) -> str:
     """Return a clause with a capital letter at the start and a period at the end."""
     return f"{clause[:1].upper()}{clause[1:]}{'' if clause.endswith('.') else '.'}"
 
 
-def moment(wall_ms: int) -> str:
+def format_timestamp(wall_ms: int) -> str:
     """Format a time as a date and a time of day in UTC."""
     return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
@@ -49,167 +49,180 @@ def time_of_day(wall_ms: int) -> str:
     return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%H:%M:%S} UTC"
 
 
-def length(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration, such as `0.4 s`, `42 s`, `3 min 5 s` or `2 h 10 min`."""
     if seconds < 10:
-        return firm(f"{seconds:.1f}".removesuffix(".0") + " s")
+        return with_nonbreaking_spaces(f"{seconds:.1f}".removesuffix(".0") + " s")
     rounded = round(seconds)
     if rounded < 120:
-        return firm(f"{rounded} s")
+        return with_nonbreaking_spaces(f"{rounded} s")
     if rounded < 7200:
-        return firm(f"{rounded // 60} min {rounded % 60} s".removesuffix(" 0 s"))
-    return firm(f"{rounded // 3600} h {rounded % 3600 // 60} min".removesuffix(" 0 min"))
+        return with_nonbreaking_spaces(f"{rounded // 60} min {rounded % 60} s".removesuffix(" 0 s"))
+    return with_nonbreaking_spaces(f"{rounded // 3600} h {rounded % 3600 // 60} min".removesuffix(" 0 min"))
 
 
-def share(count: int, total: int) -> str:
+def format_percentage(count: int, total: int) -> str:
     """Format `count` as a percentage of `total`, with two significant digits."""
     percent = 100 * count / total if total else 0.0
-    return firm(f"{percent:.0f} %" if percent >= 10 or not percent else f"{percent:.2g} %")
+    return with_nonbreaking_spaces(f"{percent:.0f} %" if percent >= 10 or not percent else f"{percent:.2g} %")
 
 
-def many(count: int) -> str:
+def format_count(count: int) -> str:
     """Format an integer with spaces between its thousands."""
-    return firm(f"{count:,}".replace(",", " "))
+    return with_nonbreaking_spaces(f"{count:,}".replace(",", " "))
 
 
-def milliseconds(latency_ms: float | None) -> str:
+def format_latency(latency_ms: float | None) -> str:
     """Format a latency, or return a dash for None."""
     if latency_ms is None:
         return "–"
     if latency_ms >= 10_000:
-        return length(latency_ms / 1000)
-    return firm(f"{latency_ms:.0f} ms" if latency_ms >= 9.95 else f"{latency_ms:.1f} ms")
+        return format_duration(latency_ms / 1000)
+    return with_nonbreaking_spaces(f"{latency_ms:.0f} ms" if latency_ms >= 9.95 else f"{latency_ms:.1f} ms")
 
 
-def firm(text: str) -> str:
+def with_nonbreaking_spaces(text: str) -> str:
     """Return the text with spaces at which a line cannot break."""
     return text.replace(" ", "\u00a0")
 
 
-def phases(report: TaskReport) -> dict[str, TrafficPhase]:
+def traffic_by_phase(report: TaskReport) -> dict[str, TrafficPhase]:
     """Return the client traffic of each phase that is long enough, by label. The result is empty without traffic."""
     traffic = report.traffic.phases
     if not any(phase.requests or phase.hung_seconds for phase in traffic.values()):
         return {}
     return {
         label: traffic[name]
-        for name, label in _PHASES.items()
-        if name == "faults" or traffic[name].seconds >= _SHORTEST
+        for name, label in _PHASE_LABELS.items()
+        if name == "faults" or traffic[name].seconds >= _MIN_PHASE_SECONDS
     }
 
 
-def of_phase(phase: TrafficPhase) -> tuple[str, str, str, str]:
+def phase_cells(phase: TrafficPhase) -> tuple[str, str, str, str]:
     """Return the table cells of a phase: request rate, failures and stalls, median latency, and 95th percentile."""
     rate = phase.requests / phase.seconds if phase.seconds else 0.0
-    failure_text = share(phase.failed, phase.requests) if phase.requests else "–"
+    failure_text = format_percentage(phase.failed, phase.requests) if phase.requests else "–"
     if phase.hung_seconds:
-        failure_text = f"{failure_text}, no response for {length(phase.hung_seconds)}"
+        failure_text = f"{failure_text}, no response for {format_duration(phase.hung_seconds)}"
     rate_text = f"{rate:.0f}" if rate >= 10 or not rate else f"{rate:.1f}"
-    return rate_text, failure_text, milliseconds(phase.p50), milliseconds(phase.p95)
+    return rate_text, failure_text, format_latency(phase.p50), format_latency(phase.p95)
 
 
-def operations(report: TaskReport) -> tuple[list[str], list[list[str]]]:
+def operations_table(report: TaskReport) -> tuple[list[str], list[list[str]]]:
     """Return the headers and rows of the table of commands and queries, with a column for each phase that had any.
 
     The operations with the most failures under faults come first, followed by the busiest ones.
     """
     columns = {
         label: {(operation.proxy, operation.name): operation for operation in report.operations[name]}
-        for name, label in _PHASES.items()
+        for name, label in _PHASE_LABELS.items()
         if report.operations.get(name)
     }
     by_failures = sorted(report.operations.get("faults", ()), key=lambda operation: -operation.failed)
     keys = [(operation.proxy, operation.name) for operation in by_failures]
     keys += [key for column in columns.values() for key in column]
-    rows = [[*key, *(_operation(column.get(key)) for column in columns.values())] for key in dict.fromkeys(keys)]
+    rows = [[*key, *(_operation_cell(column.get(key)) for column in columns.values())] for key in dict.fromkeys(keys)]
     return ["proxy", "name", *columns], rows
 
 
-def _operation(operation: OperationView | None) -> str:
+def _operation_cell(operation: OperationView | None) -> str:
     if operation is None:
         return "–"
-    failed = f", {share(operation.failed, operation.requests)} failed" if operation.failed else ""
-    times = "" if operation.p50 is None else f"; p50 {milliseconds(operation.p50)}, p95 {milliseconds(operation.p95)}"
-    return f"{many(operation.requests)} sent{failed}{times}"
+    failed = f", {format_percentage(operation.failed, operation.requests)} failed" if operation.failed else ""
+    times = (
+        "" if operation.p50 is None else f"; p50 {format_latency(operation.p50)}, p95 {format_latency(operation.p95)}"
+    )
+    return f"{format_count(operation.requests)} sent{failed}{times}"
 
 
-def values(parameters: Mapping[str, Any]) -> str:
+def format_parameters(parameters: Mapping[str, Any]) -> str:
     """Format parameters in one line, omitting those that are empty, zero or false."""
-    pairs = (f"{name} {_plain(value)}" for name, value in parameters.items() if value not in (None, [], {}, "", False))
+    pairs = (
+        f"{name} {_format_parameter(value)}"
+        for name, value in parameters.items()
+        if value not in (None, [], {}, "", False)
+    )
     return ", ".join(pairs)
 
 
-def _plain(value: Any) -> str:
+def _format_parameter(value: Any) -> str:
     if isinstance(value, float):
         return f"{value:g}"
     if isinstance(value, Mapping):
-        return f"({values(value)})"
-    return ", ".join(map(_plain, value)) if isinstance(value, Sequence) and not isinstance(value, str) else str(value)
+        return f"({format_parameters(value)})"
+    return (
+        ", ".join(map(_format_parameter, value))
+        if isinstance(value, Sequence) and not isinstance(value, str)
+        else str(value)
+    )
 
 
-def few(names: Sequence[str]) -> str:
+def format_names(names: Sequence[str]) -> str:
     """Join up to four names. Of a longer list, name three and count the others."""
     return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"
 
 
-def telling(report: TaskReport) -> tuple[list[tuple[StepView, RunView]], int]:
+def runs_for_table(report: TaskReport) -> tuple[list[tuple[StepView, RunView]], int]:
     """Return the runs to show in a table, sorted by node, and the number of omitted runs.
 
     If there are too many runs, only those that did not succeed are shown.
     """
-    pairs = sorted(runs(report), key=lambda pair: (pair[1].node, pair[1].iteration, pair[0].index, pair[1].attempt))
-    if len(pairs) <= _RUNS:
+    pairs = sorted(all_runs(report), key=lambda pair: (pair[1].node, pair[1].iteration, pair[0].index, pair[1].attempt))
+    if len(pairs) <= _MAX_TABLE_RUNS:
         return pairs, 0
-    unsuccessful = [pair for pair in pairs if pair[1].status not in (RunStatus.SUCCEEDED, RunStatus.DONE)][:_RUNS]
+    unsuccessful = [pair for pair in pairs if pair[1].status not in (RunStatus.SUCCEEDED, RunStatus.DONE)][
+        :_MAX_TABLE_RUNS
+    ]
     return unsuccessful, len(pairs) - len(unsuccessful)
 
 
-def runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
+def all_runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
     """Yield each run together with its step."""
     for step in report.task.steps:
         for run in step.runs:
             yield step, run
 
 
-def named(step: StepView, run: RunView) -> str:
+def step_label(step: StepView, run: RunView) -> str:
     """Return the name of a run's step, with its iteration if that is not the first. In a rollout, that is the stage."""
     return step.name if run.iteration == 1 else f"{step.name} (iteration {run.iteration})"
 
 
-def target(name: str) -> str:
+def target_label(name: str) -> str:
     """Return the name of a target without the prefix that marks a proxy."""
-    return name.removeprefix(ON_PROXY)
+    return name.removeprefix(PROXY_TARGET_PREFIX)
 
 
-def seconds_on(run: RunView) -> float:
+def active_seconds(run: RunView) -> float:
     """Return for how long the faults of a run were active."""
     return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
 
 
-def stopped(report: TaskReport) -> str:
+def stopped_after(report: TaskReport) -> str:
     """Return a phrase such as `8 s of STEP` for the run that a breach stopped, or an empty string."""
     stopped_runs = [
-        (seconds_on(run), step.name) for step, run in runs(report) if run.reason == InterruptReason.STEADY_STATE
+        (active_seconds(run), step.name) for step, run in all_runs(report) if run.reason == InterruptReason.STEADY_STATE
     ]
     seconds, step = max(stopped_runs, default=(0.0, ""))
-    return f"{length(seconds)} of {step}" if stopped_runs else ""
+    return f"{format_duration(seconds)} of {step}" if stopped_runs else ""
 
 
-def touched(run: RunView) -> str:
+def format_effects(run: RunView) -> str:
     """Format how often each fault of a run had an effect, and for how long a target that it killed was down."""
     return ", ".join(
-        many(effect.get(TOUCHED, 0)) + (f" (down for {length(effect[AWAY] / 1000)})" if AWAY in effect else "")
+        format_count(effect.get(TOUCHED_COUNTER, 0))
+        + (f" (down for {format_duration(effect[AWAY_MS_COUNTER] / 1000)})" if AWAY_MS_COUNTER in effect else "")
         for effect in run.effects
     )
 
 
-def broke(report: TaskReport) -> str:
+def broke_after(report: TaskReport) -> str:
     """Return a phrase such as `8 s of STEP` for the time until the service broke, or an empty string."""
     breach = report.task.broke_in
-    return f"{length(breach.after_ms / 1000)} of {report.task.steps[breach.step].name}" if breach else ""
+    return f"{format_duration(breach.after_ms / 1000)} of {report.task.steps[breach.step].name}" if breach else ""
 
 
-def detected(report: TaskReport) -> str:
+def detected_after(report: TaskReport) -> str:
     """Return the time until a probe first noticed a fault, with the name of that probe.
 
     The result is empty if no probe did, or if the service broke, which `broke_after` already reports.
@@ -218,24 +231,24 @@ def detected(report: TaskReport) -> str:
         return ""
     detections = ((probe.detected_ms, probe.name) for probe in report.probes if probe.detected_ms is not None)
     earliest = min(detections, default=None)
-    return f"{length(earliest[0] / 1000)} ({earliest[1]})" if earliest else ""
+    return f"{format_duration(earliest[0] / 1000)} ({earliest[1]})" if earliest else ""
 
 
-def assertions(report: TaskReport) -> Sequence[AssertionOutcome]:
+def assertion_results(report: TaskReport) -> Sequence[AssertionOutcome]:
     """Return the results of the task's assertions."""
     return report.task.service.assertions if report.task.service else ()
 
 
-def given(fault: FaultView) -> str:
+def format_fault(fault: FaultView) -> str:
     """Format a fault with its parameters. Defaults are omitted, except numbers that give its strength."""
     from raftchaos.model.faults import FAULTS  # Imported late, since few callers need it.
 
-    fields = fields_of(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
-    defaults = {field.word: field.default for field in fields}
+    fields = document_fields(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
+    defaults = {field.key: field.default for field in fields}
     strength_names = {
         name for name, value in defaults.items() if isinstance(value, int | float) and value not in (0, 1)
     }
-    parameter_text = values(
+    parameter_text = format_parameters(
         {
             name: value
             for name, value in fault.parameters.items()
@@ -245,20 +258,21 @@ def given(fault: FaultView) -> str:
     return f"{fault.type} ({parameter_text})" if parameter_text else fault.type
 
 
-def blamed(report: TaskReport, probe: ReportedProbe) -> bool:
+def is_blamed(report: TaskReport, probe: ReportedProbe) -> bool:
     """Return whether the verdict is about this probe, rather than about another one or about an assertion."""
     if report.task.reason_category in (ReasonCategory.ASSERTION, ReasonCategory.UNDECIDED):
         return False
     return any(probe.name in reason.probes for reason in report.task.reasons)
 
 
-def anomalies(report: TaskReport) -> list[list[str]]:
+def anomaly_rows(report: TaskReport) -> list[list[str]]:
     """Return a table row for each anomaly, with the columns of `ANOMALY_HEADERS`."""
     return [
         [
             time_of_day(int(1000 * anomaly.opened_at)),
-            few(anomaly.nodes),
-            f"{anomaly.type.replace('_', ' ')} ({anomaly.metric.replace(_OF, ' of ').rstrip(_END)})",
+            format_names(anomaly.nodes),
+            f"{anomaly.type.replace('_', ' ')} "
+            f"({anomaly.metric.replace(_ENDPOINT_LABEL_START, ' of ').rstrip(_ENDPOINT_LABEL_END)})",
             "yes" if anomaly.expected else "no",
         ]
         for anomaly in report.anomalies or ()

@@ -15,11 +15,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftchaos.clock import Backoff
-from raftchaos.records.wire import BadFrame
+from raftchaos.records.wire import FrameError
 from raftchaos.subprocesses import starting
 
-_PAUSE: Final = 0.5  # The delay before restarting a process that had been working.
-_PAUSE_MOST: Final = 30.0  # The delay grows to this limit while processes fail before they send anything.
+_MIN_RESTART_DELAY_SECONDS: Final = 0.5  # The delay before restarting a process that had been working.
+_MAX_RESTART_DELAY_SECONDS: Final = (
+    30.0  # The delay grows to this limit while processes fail before they send anything.
+)
 
 log = logging.getLogger(__name__)
 
@@ -42,13 +44,13 @@ class ChildProcess(ABC):
         """
         self._name = name
         self._command = command
-        self._most = max_queued
+        self._max_queued = max_queued
         self._environment = environment
         self._queue: deque[bytes] = deque()
-        self._news = asyncio.Event()
-        self._wanted = asyncio.Event()  # The process starts when this is set, and stops when it is cleared.
-        self._up = False
-        self._silent = 0
+        self._has_messages = asyncio.Event()
+        self._should_run = asyncio.Event()  # The process starts when this is set, and stops when it is cleared.
+        self._has_responded = False
+        self._silent_seconds = 0
         self.pid: int | None = None
         """The id of the current process, or None if none is running."""
         self.dropped = 0
@@ -57,52 +59,52 @@ class ChildProcess(ABC):
 
     async def run(self) -> None:
         """Keep the process running whenever it is needed, until cancelled."""
-        backoff = Backoff(_PAUSE, _PAUSE_MOST)
+        backoff = Backoff(_MIN_RESTART_DELAY_SECONDS, _MAX_RESTART_DELAY_SECONDS)
         while True:
-            await self._wanted.wait()
+            await self._should_run.wait()
             try:
-                self._up = False
-                reason = await self._live()
+                self._has_responded = False
+                reason = await self._run_process()
             except OSError as error:
                 reason = str(error)
             self.pid = None
-            if not self._wanted.is_set():
+            if not self._should_run.is_set():
                 continue
             log.warning("the %s process is gone, starting another: %s", self._name, reason)
             self.restarts += 1
-            self._lost(reason)
-            if self._up:
+            self._on_process_lost(reason)
+            if self._has_responded:
                 backoff.reset()
             await asyncio.sleep(backoff.next())
 
     # ---- hooks for subclasses
 
     @abstractmethod
-    def _patience(self) -> tuple[int, float]:
+    def _timeouts(self) -> tuple[int, float]:
         """Return the seconds of silence after which the process is replaced, and the seconds that it gets to exit."""
 
     @abstractmethod
-    def _listener(self) -> Callable[[bytes], None]:
+    def _create_receiver(self) -> Callable[[bytes], None]:
         """Return the function that consumes the output of a new process. That function raises FrameError."""
 
     @abstractmethod
-    def _lost(self, reason: str) -> None:
+    def _on_process_lost(self, reason: str) -> None:
         """Handle the loss of the process, before its replacement starts."""
 
     @abstractmethod
-    def _second(self) -> None:
+    def _on_tick(self) -> None:
         """Do periodic work. This is called every second while the process runs."""
 
     # ---- implementation
 
-    def _put(self, data: bytes) -> None:
-        if len(self._queue) >= self._most:
+    def _enqueue(self, data: bytes) -> None:
+        if len(self._queue) >= self._max_queued:
             self._queue.popleft()
             self.dropped += 1
         self._queue.append(data)
-        self._news.set()
+        self._has_messages.set()
 
-    async def _live(self) -> str:
+    async def _run_process(self) -> str:
         """Run one process until it ends, and return the reason. Cancellation stops the process."""
         parent_end, child_end = socket.socketpair()
         with contextlib.ExitStack() as stack:
@@ -119,18 +121,21 @@ class ChildProcess(ABC):
             self.pid = process.pid
             parent_end.setblocking(False)
             try:
-                return await self._talk(parent_end)
+                return await self._communicate(parent_end)
             finally:
                 with contextlib.suppress(OSError):
                     parent_end.shutdown(socket.SHUT_RDWR)  # The process then saves its state and exits.
                 # A process that is still starting has nothing to save.
-                exit_timeout = self._patience()[1] if self._up else 0.0
-                await _ended(process, exit_timeout)
+                exit_timeout = self._timeouts()[1] if self._has_responded else 0.0
+                await _wait_or_kill(process, exit_timeout)
 
-    async def _talk(self, sock: socket.socket) -> str:
+    async def _communicate(self, sock: socket.socket) -> str:
         """Read, write and watch for silence until one of the three ends, and return the reason."""
         loop = asyncio.get_running_loop()
-        tasks = [loop.create_task(coroutine) for coroutine in (self._read(sock), self._write(sock), self._listen())]
+        tasks = [
+            loop.create_task(coroutine)
+            for coroutine in (self._read_loop(sock), self._write_loop(sock), self._watch_silence())
+        ]
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -138,43 +143,43 @@ class ChildProcess(ABC):
                 task.cancel()
             outcomes = await asyncio.gather(*tasks, return_exceptions=True)
         for outcome in outcomes:
-            if isinstance(outcome, Exception) and not isinstance(outcome, OSError | BadFrame):
+            if isinstance(outcome, Exception) and not isinstance(outcome, OSError | FrameError):
                 raise outcome
         return next((str(outcome) for outcome in outcomes if isinstance(outcome, str | Exception)), "it has ended")
 
-    async def _listen(self) -> str:
+    async def _watch_silence(self) -> str:
         """Return the reason to stop once the process has been silent for too long or is no longer needed.
 
         This counts ticks of the event loop rather than elapsed time, so that a stall of the main process is not
         mistaken for silence of the child.
         """
-        self._silent = 0
-        while self._silent < self._patience()[0]:
+        self._silent_seconds = 0
+        while self._silent_seconds < self._timeouts()[0]:
             await asyncio.sleep(1.0)
-            self._silent += 1
-            self._second()
-            if not self._wanted.is_set():
+            self._silent_seconds += 1
+            self._on_tick()
+            if not self._should_run.is_set():
                 return "it is not needed"
-        return f"it was silent for {self._patience()[0]} s"
+        return f"it was silent for {self._timeouts()[0]} s"
 
-    async def _write(self, sock: socket.socket) -> None:
+    async def _write_loop(self, sock: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            await self._news.wait()
+            await self._has_messages.wait()
             while self._queue:
                 await loop.sock_sendall(sock, self._queue.popleft())
-            self._news.clear()
+            self._has_messages.clear()
 
-    async def _read(self, sock: socket.socket) -> None:
+    async def _read_loop(self, sock: socket.socket) -> None:
         loop = asyncio.get_running_loop()
-        on_data = self._listener()
+        on_data = self._create_receiver()
         while data := await loop.sock_recv(sock, 65_536):
             on_data(data)
-            self._up = True
-            self._silent = 0
+            self._has_responded = True
+            self._silent_seconds = 0
 
 
-async def _ended(process: asyncio.subprocess.Process, timeout: float) -> None:
+async def _wait_or_kill(process: asyncio.subprocess.Process, timeout: float) -> None:
     """Wait for a process to exit, and kill it after `timeout` seconds or on cancellation."""
     try:
         async with asyncio.timeout(timeout):

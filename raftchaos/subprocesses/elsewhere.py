@@ -19,15 +19,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
-from raftchaos.errors import MachineUnusable, UsageError
+from raftchaos.errors import HostEnvironmentError, UsageError
 
-_HOSTS: Final = Path("/etc/hosts")
-_BUNDLES: Final = (
+_HOSTS_FILE: Final = Path("/etc/hosts")
+_SYSTEM_CA_BUNDLES: Final = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Alpine, Arch
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora
     "/etc/ssl/ca-bundle.pem",  # SUSE
 )
-_VARIABLES: Final = (
+_CA_BUNDLE_VARIABLES: Final = (
     "SSL_CERT_FILE",
     "REQUESTS_CA_BUNDLE",
     "CURL_CA_BUNDLE",
@@ -38,19 +38,19 @@ _VARIABLES: Final = (
 )
 """The environment variables through which clients with their own trust store accept another one."""
 
-_NEW_MOUNTS: Final = 0x0002_0000  # From linux/sched.h.
-_NEW_USER: Final = 0x1000_0000
-_BIND: Final = 0x1000  # From linux/mount.h.
-_PRIVATE: Final = 0x4_0000 | 0x4000  # MS_PRIVATE | MS_REC
+_CLONE_NEWNS: Final = 0x0002_0000  # From linux/sched.h.
+_CLONE_NEWUSER: Final = 0x1000_0000
+_MS_BIND: Final = 0x1000  # From linux/mount.h.
+_MS_PRIVATE_RECURSIVE: Final = 0x4_0000 | 0x4000  # MS_PRIVATE | MS_REC
 
-_JKS: Final = bytes.fromhex("feedfeed00000002")  # The start of a Java KeyStore (JKS), version 2.
-_JKS_HEAD: Final = len(_JKS) + 4  # The magic is followed by the number of entries.
+_JKS_MAGIC: Final = bytes.fromhex("feedfeed00000002")  # The start of a Java KeyStore (JKS), version 2.
+_JKS_HEADER_BYTES: Final = len(_JKS_MAGIC) + 4  # The magic is followed by the number of entries.
 # All Java trust stores have this default password.
 _JKS_SALT: Final = "changeit".encode("utf-16-be") + b"Mighty Aphrodite"
 _JKS_TRUSTED_CERTIFICATE_TAG: Final = 2
 
 
-def become(
+def exec_with_overrides(
     command: Sequence[str], hosts: Mapping[str, str], trusted: Sequence[str], extra_stores: Iterable[Path]
 ) -> NoReturn:
     """Replace this process with a command that sees the overrides.
@@ -64,20 +64,22 @@ def become(
         HostEnvironmentError: The overrides cannot be applied here, so the command would reach the real hosts.
         UsageError: A CA file cannot be read, or the command cannot be started.
     """
-    bundles = machine_stores()
-    bundle_variables = {name: os.environ.get(name) or bundles[0] for name in _VARIABLES}
+    bundles = system_ca_bundles()
+    bundle_variables = {name: os.environ.get(name) or bundles[0] for name in _CA_BUNDLE_VARIABLES}
     stores = {Path(path).resolve() for path in [*bundle_variables.values(), *bundles, *map(str, extra_stores)]}
     extra_pem = "\n".join(trusted).encode()
     system_pem = Path(bundles[0]).read_bytes()
     try:
-        copies = {_HOSTS: "\n".join(_elsewhere(_HOSTS.read_text(), hosts)).encode()}
+        copies = {_HOSTS_FILE: "\n".join(_override_hosts(_HOSTS_FILE.read_text(), hosts)).encode()}
         copies |= {store: store.read_bytes() + b"\n" + extra_pem for store in stores}
-        copies |= {store: _java(store.read_bytes(), system_pem, extra_pem) for store in _java_stores()}
+        copies |= {
+            store: _extend_java_keystore(store.read_bytes(), system_pem, extra_pem) for store in _find_java_keystores()
+        }
     except OSError as error:
         raise UsageError(f"cannot read {error.filename}: {error.strerror}; expected a file with CAs") from None
-    _mount(copies)
+    _bind_mount_copies(copies)
     for host, address in hosts.items():
-        _check(host, address)
+        _check_resolution(host, address)
     no_proxy = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), *hosts]))
     # Python ignores these signals, and the command would inherit that.
     for signal_number in (signal.SIGPIPE, signal.SIGXFSZ):
@@ -90,15 +92,17 @@ def become(
         raise UsageError(f"cannot start {command[0]}: {error.strerror}") from None
 
 
-def machine_stores() -> list[str]:
+def system_ca_bundles() -> list[str]:
     """Return the paths of this machine's CA bundles. Raises HostEnvironmentError if there is none."""
-    bundles = [path for path in _BUNDLES if os.path.exists(path)]
+    bundles = [path for path in _SYSTEM_CA_BUNDLES if os.path.exists(path)]
     if not bundles:
-        raise MachineUnusable(f"found no CAs, expected {_BUNDLES[0]}", hint="install the package ca-certificates")
+        raise HostEnvironmentError(
+            f"found no CAs, expected {_SYSTEM_CA_BUNDLES[0]}", hint="install the package ca-certificates"
+        )
     return bundles
 
 
-def write_stores(folder: Path, trusted: bytes) -> None:
+def write_trust_stores(folder: Path, trusted: bytes) -> None:
     """Write certificates (PEM) to the world-readable files `ca-certificates.crt` and, for Java, `cacerts`.
 
     Raises:
@@ -107,14 +111,14 @@ def write_stores(folder: Path, trusted: bytes) -> None:
     try:
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)
-        for name, content in (("ca-certificates.crt", trusted), ("cacerts", _java(b"", b"", trusted))):
+        for name, content in (("ca-certificates.crt", trusted), ("cacerts", _extend_java_keystore(b"", b"", trusted))):
             (folder / name).write_bytes(content)
             (folder / name).chmod(0o644)
     except OSError as error:
-        raise MachineUnusable(f"cannot write to {folder}: {error.strerror}") from None
+        raise HostEnvironmentError(f"cannot write to {folder}: {error.strerror}") from None
 
 
-def _elsewhere(text: str, hosts: Mapping[str, str]) -> Iterator[str]:
+def _override_hosts(text: str, hosts: Mapping[str, str]) -> Iterator[str]:
     """Yield the lines of a hosts file, changed so that the given hosts resolve only to the given addresses."""
     for line in text.splitlines():
         address, *names = line.partition("#")[0].split() or [""]
@@ -127,7 +131,7 @@ def _elsewhere(text: str, hosts: Mapping[str, str]) -> Iterator[str]:
     yield ""
 
 
-def _java_stores() -> set[Path]:
+def _find_java_keystores() -> set[Path]:
     """Return the trust stores of all Java installations that a command could find."""
     homes = {Path(directory, "java").resolve().parent.parent for directory in os.get_exec_path()}
     homes |= {Path(home) for home in [os.environ.get("JAVA_HOME")] if home}
@@ -135,16 +139,16 @@ def _java_stores() -> set[Path]:
     return {store.resolve() for store in candidates if os.path.isfile(store)}
 
 
-def _java(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
+def _extend_java_keystore(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
     """Return a Java KeyStore with the certificates of `extra_pem` added.
 
     If `store` is not in the JKS format, the certificates of `system_pem` replace its entries.
     """
     count = 0
     entries = b""
-    if store.startswith(_JKS):
-        count = int.from_bytes(store[len(_JKS) : _JKS_HEAD], "big")
-        entries = store[_JKS_HEAD : -hashlib.sha1().digest_size]
+    if store.startswith(_JKS_MAGIC):
+        count = int.from_bytes(store[len(_JKS_MAGIC) : _JKS_HEADER_BYTES], "big")
+        entries = store[_JKS_HEADER_BYTES : -hashlib.sha1().digest_size]
     else:
         extra_pem = system_pem + b"\n" + extra_pem
     for pem in extra_pem.decode().split(ssl.PEM_FOOTER)[:-1]:
@@ -154,11 +158,11 @@ def _java(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
         entries += struct.pack(">IH", _JKS_TRUSTED_CERTIFICATE_TAG, len(alias)) + alias + bytes(8) + b"\0\5X.509"
         entries += struct.pack(">I", len(certificate)) + certificate
         count += 1
-    content = _JKS + struct.pack(">I", count) + entries
+    content = _JKS_MAGIC + struct.pack(">I", count) + entries
     return content + hashlib.sha1(_JKS_SALT + content).digest()
 
 
-def _mount(copies: Mapping[Path, bytes]) -> None:
+def _bind_mount_copies(copies: Mapping[Path, bytes]) -> None:
     """Enter a new mount namespace, and bind-mount the given content over each path."""
     libc = ctypes.CDLL(None, use_errno=True)
     uid = os.getuid()
@@ -173,33 +177,33 @@ def _mount(copies: Mapping[Path, bytes]) -> None:
         # A bind mount keeps its file alive after the directory is removed.
         with tempfile.TemporaryDirectory(prefix="raftchaos-") as folder:
             try:
-                call_libc("unshare", _NEW_MOUNTS)
+                call_libc("unshare", _CLONE_NEWNS)
             except OSError:  # An unprivileged user needs a user namespace to create a mount namespace.
-                call_libc("unshare", _NEW_MOUNTS | _NEW_USER)
+                call_libc("unshare", _CLONE_NEWNS | _CLONE_NEWUSER)
                 Path("/proc/self/setgroups").write_text("deny")
                 Path("/proc/self/uid_map").write_text(f"{uid} {uid} 1")
                 Path("/proc/self/gid_map").write_text(f"{gid} {gid} 1")
-            call_libc("mount", None, b"/", None, _PRIVATE, None)
+            call_libc("mount", None, b"/", None, _MS_PRIVATE_RECURSIVE, None)
             for index, (target, content) in enumerate(copies.items()):
                 copy = Path(folder, str(index))
                 copy.write_bytes(content)
                 copy.chmod(0o644)  # A command that root starts may switch to another user.
-                call_libc("mount", os.fsencode(copy), os.fsencode(target), None, _BIND, None)
+                call_libc("mount", os.fsencode(copy), os.fsencode(target), None, _MS_BIND, None)
     except OSError as error:
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"the command was not started, as it would reach the real hosts: no mount at {target}: {error.strerror}",
             hint="run this as root, or allow user namespaces: `sysctl -a | grep userns` shows what forbids them",
         ) from None
 
 
-def _check(host: str, address: str) -> None:
+def _check_resolution(host: str, address: str) -> None:
     """Raise HostEnvironmentError unless the host resolves to exactly this address."""
     resolved = set()
     with contextlib.suppress(OSError):
         resolved = {str(address_info[4][0]).removeprefix("::ffff:") for address_info in socket.getaddrinfo(host, None)}
     if resolved != {address}:
         actual = ", ".join(resolved) or "no address"
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"the command was not started: it would find {host} at {actual}, not at {address}",
             hint="let `files` come first in the line `hosts:` of /etc/nsswitch.conf, and stop nscd",
         )

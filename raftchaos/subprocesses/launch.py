@@ -18,26 +18,26 @@ from pathlib import Path
 import psutil
 
 from raftchaos.blocking_http import HttpEndpoint, fetch
-from raftchaos.errors import MachineUnusable
-from raftchaos.identity.local import forget_socket, socket_of
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.identity.local import find_socket, remove_stale_socket
 from raftchaos.subprocesses import starting
 
-MARK = "RAFTCHAOS_LAUNCHED"
+MARK_VARIABLE = "RAFTCHAOS_LAUNCHED"
 """The environment variable that holds a process's mark."""
 
 READY_TIMEOUT = 30.0
 STOP_TIMEOUT = 10.0
-GRACE = 10.0  # Helpers get this long to exit after their peer, which allows for a busy machine.
-_POLL = 0.02
-_YOUNG = 5.0  # A process of up to this age may still be in execve(2).
-_EXECVE = 1.0
-_KTHREADD = 2  # The parent of all kernel threads, which have no environment.
-_LOG_SHOWN = 2_000
+HELPER_GRACE_SECONDS = 10.0  # Helpers get this long to exit after their peer, which allows for a busy machine.
+_POLL_INTERVAL_SECONDS = 0.02
+_MAX_STARTUP_SECONDS = 5.0  # A process of up to this age may still be in execve(2).
+_EXECVE_TIMEOUT_SECONDS = 1.0
+_KTHREADD_PID = 2  # The parent of all kernel threads, which have no environment.
+_LOG_TAIL_LENGTH = 2_000
 _MAX_HEALTH_RESPONSE_BYTES = 1024 * 1024
 
 
-_PORTS = range(12_000, 32_000)  # These lie below the kernel's ephemeral port range.
-_given: set[int] = set()
+_PORT_RANGE = range(12_000, 32_000)  # These lie below the kernel's ephemeral port range.
+_allocated_ports: set[int] = set()
 
 
 def free_port() -> int:
@@ -46,12 +46,12 @@ def free_port() -> int:
     The port is outside the ephemeral range, so no outgoing connection takes it while its server restarts.
     """
     while True:
-        port = secrets.choice(_PORTS)
-        if port in _given:
+        port = secrets.choice(_PORT_RANGE)
+        if port in _allocated_ports:
             continue
         with socket.socket() as sock, contextlib.suppress(OSError):
             sock.bind(("127.0.0.1", port))
-            _given.add(port)
+            _allocated_ports.add(port)
             return port
 
 
@@ -61,12 +61,12 @@ def new_mark(family: str = "") -> str:
     return f"{family}.{suffix}" if family else suffix
 
 
-def marked(mark: str) -> list[psutil.Process]:
+def find_marked(mark: str) -> list[psutil.Process]:
     """Return the running processes that carry this mark, or a mark of the family with this name."""
     processes = []
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error, OSError):
-            process_mark = _environment(process).get(MARK, "")
+            process_mark = _read_environment(process).get(MARK_VARIABLE, "")
             if (
                 process_mark == mark or process_mark.startswith(f"{mark}.")
             ) and process.status() != psutil.STATUS_ZOMBIE:
@@ -74,68 +74,72 @@ def marked(mark: str) -> list[psutil.Process]:
     return processes
 
 
-def _environment(process: psutil.Process) -> dict[str, str]:
+def _read_environment(process: psutil.Process) -> dict[str, str]:
     """Return the environment of a process. Raises psutil.Error.
 
     A starting process has no environment during execve(2), which can be slow on a busy machine, so this waits briefly.
     """
-    deadline = time.monotonic() + _EXECVE
+    deadline = time.monotonic() + _EXECVE_TIMEOUT_SECONDS
     while not (environment := process.environ()) and time.monotonic() < deadline:
-        is_starting = time.time() - process.create_time() < _YOUNG and process.status() != psutil.STATUS_ZOMBIE
-        if not is_starting or process.ppid() == _KTHREADD:
+        is_starting = (
+            time.time() - process.create_time() < _MAX_STARTUP_SECONDS and process.status() != psutil.STATUS_ZOMBIE
+        )
+        if not is_starting or process.ppid() == _KTHREADD_PID:
             break
-        time.sleep(_POLL)
+        time.sleep(_POLL_INTERVAL_SECONDS)
     return environment
 
 
 def kill_marked(mark: str) -> None:
     """Send SIGKILL to every process that carries the mark. This is a last resort for code that cannot await."""
-    _signal(marked(mark), signal.SIGKILL)
+    _send_signal(find_marked(mark), signal.SIGKILL)
 
 
-async def end_marked(mark: str, *, grace: float = GRACE) -> list[int]:
+async def terminate_marked(mark: str, *, grace: float = HELPER_GRACE_SECONDS) -> list[int]:
     """Stop the marked processes that do not exit within `grace` seconds, and return their pids.
 
     They get SIGTERM first, and SIGKILL after another `grace` seconds.
     """
-    lingering = await _wait_gone(await asyncio.to_thread(marked, mark), grace)
+    lingering = await _wait_for_exit(await asyncio.to_thread(find_marked, mark), grace)
     for signal_number in (signal.SIGCONT, signal.SIGTERM):
-        _signal(lingering, signal_number)
-    survivors = await _wait_gone(lingering, grace)
-    _signal(survivors, signal.SIGKILL)
-    await _wait_gone(survivors, GRACE)  # SIGKILL needs no grace period, but it takes time to have an effect.
+        _send_signal(lingering, signal_number)
+    survivors = await _wait_for_exit(lingering, grace)
+    _send_signal(survivors, signal.SIGKILL)
+    await _wait_for_exit(
+        survivors, HELPER_GRACE_SECONDS
+    )  # SIGKILL needs no grace period, but it takes time to have an effect.
     return [process.pid for process in lingering]
 
 
-def _signal(processes: Sequence[psutil.Process], signal_number: signal.Signals) -> None:
+def _send_signal(processes: Sequence[psutil.Process], signal_number: signal.Signals) -> None:
     for process in processes:
         with contextlib.suppress(psutil.Error):
             process.send_signal(signal_number)  # psutil checks that the pid has not been reused.
 
 
-async def _wait_gone(processes: Sequence[psutil.Process], seconds: float) -> list[psutil.Process]:
+async def _wait_for_exit(processes: Sequence[psutil.Process], seconds: float) -> list[psutil.Process]:
     """Wait until the processes have exited or the time is up, and return those that are still running."""
     deadline = time.monotonic() + seconds
     while True:
-        survivors = [process for process in processes if _runs(process)]
+        survivors = [process for process in processes if _is_running(process)]
         if not survivors or time.monotonic() > deadline:
             return survivors
-        await asyncio.sleep(_POLL)
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def _runs(process: psutil.Process) -> bool:
+def _is_running(process: psutil.Process) -> bool:
     try:
         return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
     except psutil.Error:
         return False
 
 
-class Child:
+class LoggedProcess:
     """A Python child process with a log file. It has its own session, so Ctrl-C reaches only the parent."""
 
     def __init__(self, name: str, arguments: Sequence[str], log: Path, *, family: str = "") -> None:
         self.name = name
-        self.words = list(arguments)
+        self.arguments = list(arguments)
         self.log = log
         self.mark = new_mark(family)
         self._process: asyncio.subprocess.Process | None = None
@@ -162,14 +166,14 @@ class Child:
             self.log.parent.mkdir(parents=True, exist_ok=True)
             log_file = self.log.open("ab")
         except OSError as error:
-            raise MachineUnusable(
+            raise HostEnvironmentError(
                 f"cannot write the log {self.log} of {self.name}: {error.strerror}",
                 hint="choose a folder that this user may write to",
             ) from error
         with log_file as log:
             self._process = await starting.start_async(
-                starting.python(*self.words),
-                starting.inherited({MARK: self.mark}),
+                starting.python_command(*self.arguments),
+                starting.inherited_environment({MARK_VARIABLE: self.mark}),
                 stdout=log if stdout is None else stdout,
                 stderr=log,
                 start_new_session=True,
@@ -183,7 +187,7 @@ class Child:
                 self._process.kill()
             await self._process.wait()
 
-    async def stop(self, *, timeout: float = STOP_TIMEOUT, grace: float = GRACE) -> list[int]:
+    async def stop(self, *, timeout: float = STOP_TIMEOUT, grace: float = HELPER_GRACE_SECONDS) -> list[int]:
         """Stop the process, and then the helpers that are still running `grace` seconds later.
 
         Returns the pids of the helpers that had to be stopped.
@@ -195,36 +199,36 @@ class Child:
                 await asyncio.wait_for(self._process.wait(), timeout)
             except TimeoutError:
                 await self.kill()
-        return await end_marked(self.mark, grace=grace)
+        return await terminate_marked(self.mark, grace=grace)
 
-    def said(self) -> str:
+    def log_tail(self) -> str:
         """Return the end of the log."""
         with contextlib.suppress(OSError):
-            return self.log.read_text(errors="replace")[-_LOG_SHOWN:].strip()
+            return self.log.read_text(errors="replace")[-_LOG_TAIL_LENGTH:].strip()
         return ""
 
-    async def wait_answers(self, address: str, path: str, *, timeout: float = READY_TIMEOUT) -> None:
+    async def wait_until_responding(self, address: str, path: str, *, timeout: float = READY_TIMEOUT) -> None:
         """Wait until a GET request for `path` at `HOST:PORT` returns 200.
 
         Raises:
             HostEnvironmentError: The process exited, or did not respond within `timeout` seconds.
         """
         deadline = time.monotonic() + timeout
-        while not await asyncio.to_thread(answers, address, path):
+        while not await asyncio.to_thread(responds_ok, address, path):
             if not self.running:
-                raise self.failed("ended while it started")
+                raise self.startup_error("ended while it started")
             if time.monotonic() > deadline:
-                raise self.failed(f"was not ready within {timeout:.0f} s")
-            await asyncio.sleep(_POLL)
+                raise self.startup_error(f"was not ready within {timeout:.0f} s")
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
-    def failed(self, problem: str) -> MachineUnusable:
+    def startup_error(self, problem: str) -> HostEnvironmentError:
         """Return an error that describes a problem of the process and quotes the end of its log."""
-        tail = self.said()
+        tail = self.log_tail()
         log_excerpt = f"; its log ends with:\n{tail}" if tail else "; its log is empty"
-        return MachineUnusable(f"{self.name} {problem}{log_excerpt}", hint=f"the log is {self.log}")
+        return HostEnvironmentError(f"{self.name} {problem}{log_excerpt}", hint=f"the log is {self.log}")
 
 
-class PeerProcess(Child):
+class PeerProcess(LoggedProcess):
     """A `raftchaos peer` process on free loopback ports, with its data in a directory that the caller owns."""
 
     def __init__(
@@ -245,21 +249,21 @@ class PeerProcess(Child):
 
     async def wait_ready(self, *, timeout: float = READY_TIMEOUT) -> None:
         """Wait until the peer has caught up, knows a leader and is registered. Raises HostEnvironmentError."""
-        await self.wait_answers(self.listen, "/readyz", timeout=timeout)
+        await self.wait_until_responding(self.listen, "/readyz", timeout=timeout)
 
-    async def stop(self, *, timeout: float = STOP_TIMEOUT, grace: float = GRACE) -> list[int]:
+    async def stop(self, *, timeout: float = STOP_TIMEOUT, grace: float = HELPER_GRACE_SECONDS) -> list[int]:
         """Stop the peer and its helpers, and remove the Unix socket that it leaves if it had to be killed."""
         stopped_pids = await super().stop(timeout=timeout, grace=grace)
-        forget_socket(self.listen)
+        remove_stale_socket(self.listen)
         return stopped_pids
 
 
-def answers(address: str, path: str, *, timeout: float = 2.0) -> bool:
+def responds_ok(address: str, path: str, *, timeout: float = 2.0) -> bool:
     """Return whether a GET request for `path` returns 200. This blocks.
 
     The request uses the Unix socket of the local peer with this address if there is one, and TCP otherwise.
     """
-    endpoint = HttpEndpoint(address, unix_socket=socket_of(address))
+    endpoint = HttpEndpoint(address, unix_socket=find_socket(address))
     try:
         return fetch(endpoint, "GET", path, timeout=timeout, max_bytes=_MAX_HEALTH_RESPONSE_BYTES).status == 200
     except OSError:

@@ -15,7 +15,7 @@ from raftchaos.errors import Refused
 from raftchaos.subprocesses import starting
 
 
-def program(folder: Path | None, name: str, *, for_owner: bool = False) -> Path:
+def plugin_executable(folder: Path | None, name: str, *, for_owner: bool = False) -> Path:
     """Return the path of the plug-in with this file name.
 
     Args:
@@ -30,13 +30,13 @@ def program(folder: Path | None, name: str, *, for_owner: bool = False) -> Path:
             "this peer runs no commands of experiments: it has no folder of plug-ins",
             hint="its operator starts it with --plugins DIR",
         )
-    problem = problem_of(folder / name, for_owner=for_owner)
+    problem = validate_executable(folder / name, for_owner=for_owner)
     if problem:
         raise Refused(f"the command {name} is not run: {problem}", hint="correct its owner and permissions")
     return folder / name
 
 
-def owner_of(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
+def run_as_owner_options(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
     """Return the process options and the environment variables that run an executable as its owner.
 
     Both are empty if the owner is root or this process is not root. Raises OSError.
@@ -54,7 +54,7 @@ def owner_of(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
     return options, {"HOME": account.pw_dir, "USER": name, "LOGNAME": name}
 
 
-def problem_of(path: Path, *, for_owner: bool = False) -> str | None:
+def validate_executable(path: Path, *, for_owner: bool = False) -> str | None:
     """Return the reason why an executable is unsafe to run, or None if it is safe.
 
     It is safe if only root and the current user can change it. With `for_owner`, a peer that runs as root also accepts
@@ -73,6 +73,6 @@ def problem_of(path: Path, *, for_owner: bool = False) -> str | None:
             return f"{checked_path} belongs to another user"
         if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
             return f"{checked_path} can be changed by other users"
-    if starting.changeable(path.parent):
+    if starting.is_replaceable_by_others(path.parent):
         return f"another user can put something else in the place of a folder above {path.parent.parent}"
     return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is not an executable file"

@@ -27,28 +27,28 @@ from typing import Final
 
 from raftchaos.subprocesses import starting, system_calls
 
-USER: Final = 61_000
+SANDBOX_UID: Final = 61_000
 """The user and group id of sandboxed processes when the peer runs as root.
 
 No distribution or container assigns this id, so firewall rules can refer to it.
 """
 
-Walls = dict[str, str]
+Protections = dict[str, str]
 """For each protection by name, the reason why it is unavailable here, or an empty string if it is active."""
 
-_MEMORY: Final = 2 * 1024**3  # Ten loads with all of their requests open use about half of this.
-_NEEDED: Final = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7}
+_MAX_MEMORY_BYTES: Final = 2 * 1024**3  # Ten loads with all of their requests open use about half of this.
+_REQUIRED_CAPABILITIES: Final = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7}
 # Descriptors up to this one are the standard streams.
-_STANDARD: Final = 2
-_TRIAL: Final = 20.0
+_STDERR_FD: Final = 2
+_SELF_TEST_TIMEOUT_SECONDS: Final = 20.0
 
 # ---- constants from linux/prctl.h, linux/capability.h and linux/landlock.h
-_DEATH_SIGNAL = 1
-_NO_NEW_PRIVILEGES = 38
-_CAPABILITIES = 0x2008_0522
-_CREATE_RULESET = 444
-_RESTRICT = 446
-_FILES: Final = (0x1FFF, 0x3FFF, 0x7FFF, 0x7FFF, 0xFFFF)
+_PR_SET_PDEATHSIG = 1
+_PR_SET_NO_NEW_PRIVS = 38
+_LINUX_CAPABILITY_VERSION_3 = 0x2008_0522
+_SYS_LANDLOCK_CREATE_RULESET = 444
+_SYS_LANDLOCK_RESTRICT_SELF = 446
+_LANDLOCK_FILE_ACCESS_MASKS: Final = (0x1FFF, 0x3FFF, 0x7FFF, 0x7FFF, 0xFFFF)
 """The mask of all file access rights that Landlock can deny, for each ABI version from 1."""
 _LANDLOCK_NETWORK_ABI: Final = 4
 _LANDLOCK_TCP_BIND_AND_CONNECT: Final = 0b11
@@ -56,33 +56,35 @@ _LANDLOCK_SCOPE_ABI: Final = 6
 _LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS: Final = 0b11
 
 
-def lower() -> Walls:
+def drop_privileges() -> Protections:
     """Irreversibly turn this process into an unprivileged one.
 
     Import all modules first, because the sandbox user may be unable to read them.
     """
-    return _built(
+    return _apply_protections(
         {
-            "a user of their own": _own_user,
-            "no capabilities": _no_capabilities,
-            "no way to more rights": lambda: _prctl(_NO_NEW_PRIVILEGES, 1),
-            "limits": _limits,
+            "a user of their own": _switch_to_sandbox_user,
+            "no capabilities": _drop_capabilities,
+            "no way to more rights": lambda: _prctl(_PR_SET_NO_NEW_PRIVS, 1),
+            "limits": _set_resource_limits,
         }
     )
 
 
-def seal() -> Walls:
+def seal() -> Protections:
     """Restrict this process to computing and to using its open file descriptors.
 
     The process must have a single thread. It is killed when its parent exits.
     """
-    _prctl(_DEATH_SIGNAL, signal.SIGKILL)
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
-    return _built({"no files, ports and signals": _landlock, "few system calls": system_calls.restrict})
+    return _apply_protections(
+        {"no files, ports and signals": _apply_landlock, "few system calls": system_calls.install_filter}
+    )
 
 
-def helper(serve: Callable[[socket.socket], None], keep: Collection[int] = ()) -> socket.socket:
+def fork_helper(serve: Callable[[socket.socket], None], keep: Collection[int] = ()) -> socket.socket:
     """Fork a helper process, and return a socket to it that preserves message boundaries.
 
     The helper has the current privileges of this process.
@@ -96,7 +98,7 @@ def helper(serve: Callable[[socket.socket], None], keep: Collection[int] = ()) -
         child_end.close()
         return parent_end
     try:
-        close_but([child_end.fileno(), *keep])
+        close_fds_except([child_end.fileno(), *keep])
         serve(child_end)
     except BaseException:  # noqa: BLE001 - the child must never return into the parent's code
         sys.excepthook(*sys.exc_info())
@@ -104,31 +106,31 @@ def helper(serve: Callable[[socket.socket], None], keep: Collection[int] = ()) -
         os._exit(0)
 
 
-def close_but(keep: Collection[int]) -> None:
+def close_fds_except(keep: Collection[int]) -> None:
     """Close all file descriptors except the standard streams and those in `keep`."""
     for fd in map(int, os.listdir("/proc/self/fd")):
-        if fd > _STANDARD and fd not in keep:
+        if fd > _STDERR_FD and fd not in keep:
             with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
                 os.close(fd)
 
 
-def tried() -> Walls:
+def detect_protections() -> Protections:
     """Return which protections work for this user on this machine, by sandboxing a test process.
 
     Raises OSError, ValueError or `subprocess.TimeoutExpired` if the test process fails.
     """
-    command = starting.python("-m", "raftchaos.subprocesses.sandbox")
-    with starting.start(command, starting.sparse(), stdout=subprocess.PIPE) as process:
+    command = starting.python_command("-m", "raftchaos.subprocesses.sandbox")
+    with starting.start(command, starting.sandbox_environment(), stdout=subprocess.PIPE) as process:
         try:
-            output, _ = process.communicate(timeout=_TRIAL)
+            output, _ = process.communicate(timeout=_SELF_TEST_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
             process.kill()
             raise
-    protections: Walls = json.loads(output)
+    protections: Protections = json.loads(output)
     return protections
 
 
-def _built(steps: dict[str, Callable[[], None]]) -> Walls:
+def _apply_protections(steps: dict[str, Callable[[], None]]) -> Protections:
     protections = dict.fromkeys(steps, "")
     for name, apply in steps.items():
         try:
@@ -138,31 +140,39 @@ def _built(steps: dict[str, Callable[[], None]]) -> Walls:
     return protections
 
 
-def _own_user() -> None:
+def _switch_to_sandbox_user() -> None:
     """Switch to the sandbox user, provided that the main process can still kill this process afterward."""
     if os.geteuid() != 0:
         raise OSError(0, "the peer is not root, so they run as its user")
     effective_capabilities = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
-    if missing := [name for name, bit in _NEEDED.items() if not effective_capabilities >> bit & 1]:
+    if missing := [name for name, bit in _REQUIRED_CAPABILITIES.items() if not effective_capabilities >> bit & 1]:
         raise OSError(0, f"the peer lacks {', '.join(missing)}")
     try:
         os.setgroups([])
-        os.setresgid(USER, USER, USER)
-        os.setresuid(USER, USER, USER)
+        os.setresgid(SANDBOX_UID, SANDBOX_UID, SANDBOX_UID)
+        os.setresuid(SANDBOX_UID, SANDBOX_UID, SANDBOX_UID)
     except OSError as error:
-        raise OSError(error.errno, f"this container has no user {USER}: {error.strerror}") from None
+        raise OSError(error.errno, f"this container has no user {SANDBOX_UID}: {error.strerror}") from None
 
 
-def _no_capabilities() -> None:
+def _drop_capabilities() -> None:
     """Drop the capabilities that systemd or a container may have granted to a user other than root.
 
     Clearing the effective and permitted sets is enough, because the other sets cannot grant anything without them.
     """
-    _call("capset", ctypes.create_string_buffer(struct.pack("Ii", _CAPABILITIES, 0)), ctypes.create_string_buffer(24))
+    _call_libc(
+        "capset",
+        ctypes.create_string_buffer(struct.pack("Ii", _LINUX_CAPABILITY_VERSION_3, 0)),
+        ctypes.create_string_buffer(24),
+    )
 
 
-def _limits() -> None:
-    for limit, value in ((resource.RLIMIT_CORE, 0), (resource.RLIMIT_MEMLOCK, 0), (resource.RLIMIT_DATA, _MEMORY)):
+def _set_resource_limits() -> None:
+    for limit, value in (
+        (resource.RLIMIT_CORE, 0),
+        (resource.RLIMIT_MEMLOCK, 0),
+        (resource.RLIMIT_DATA, _MAX_MEMORY_BYTES),
+    ):
         _, hard = resource.getrlimit(limit)
         capped_value = value if hard == resource.RLIM_INFINITY else min(value, hard)
         resource.setrlimit(limit, (capped_value, capped_value))
@@ -170,28 +180,28 @@ def _limits() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))  # A load needs thousands of connections.
 
 
-def _landlock() -> None:
+def _apply_landlock() -> None:
     """Deny everything that this kernel's Landlock can deny, as a second line of defense behind seccomp."""
     libc = ctypes.CDLL(None, use_errno=True)
-    version = libc.syscall(_CREATE_RULESET, None, 0, 1)
+    version = libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, None, 0, 1)
     if version < 1:
         raise OSError(0, "this kernel has no Landlock")
-    file_access = _FILES[min(version, len(_FILES)) - 1]
+    file_access = _LANDLOCK_FILE_ACCESS_MASKS[min(version, len(_LANDLOCK_FILE_ACCESS_MASKS)) - 1]
     network_access = _LANDLOCK_TCP_BIND_AND_CONNECT if version >= _LANDLOCK_NETWORK_ABI else 0
     scopes = _LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS if version >= _LANDLOCK_SCOPE_ABI else 0
     rules = struct.pack("QQQ", file_access, network_access, scopes)
-    ruleset_fd = _call("syscall", _CREATE_RULESET, ctypes.create_string_buffer(rules), len(rules), 0)
+    ruleset_fd = _call_libc("syscall", _SYS_LANDLOCK_CREATE_RULESET, ctypes.create_string_buffer(rules), len(rules), 0)
     try:
-        _call("syscall", _RESTRICT, ruleset_fd, 0)
+        _call_libc("syscall", _SYS_LANDLOCK_RESTRICT_SELF, ruleset_fd, 0)
     finally:
         os.close(ruleset_fd)
 
 
 def _prctl(option: int, value: int) -> None:
-    _call("prctl", option, value, 0, 0, 0)
+    _call_libc("prctl", option, value, 0, 0, 0)
 
 
-def _call(name: str, *arguments: object) -> int:
+def _call_libc(name: str, *arguments: object) -> int:
     libc = ctypes.CDLL(None, use_errno=True)
     result = int(getattr(libc, name)(*arguments))
     if result < 0:
@@ -201,7 +211,7 @@ def _call(name: str, *arguments: object) -> int:
 
 
 if __name__ == "__main__":
-    active_protections = lower()
+    active_protections = drop_privileges()
     sys.stdout.write(json.dumps(active_protections | seal()))
     sys.stdout.flush()
     os._exit(0)

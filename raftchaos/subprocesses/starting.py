@@ -33,26 +33,34 @@ if TYPE_CHECKING:
 
 Process = subprocess.Popen[bytes]
 
-_SYSTEM: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
+_SYSTEM_DIRECTORIES: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
 """The directories that are trusted without a check, because their owner may be an unmapped id in a container."""
-_SBIN: Final = ("/usr/local/sbin", "/usr/sbin", "/sbin")
+_SBIN_DIRECTORIES: Final = ("/usr/local/sbin", "/usr/sbin", "/sbin")
 """The directories that are always searched, although most users do not have them in their `PATH`."""
-_TOLD: Final = frozenset({"HOME", "USER", "LOGNAME", "LANG", "LANGUAGE", "TZ", "TMPDIR"})
-_OURS: Final = "RAFTCHAOS_"
-_NEEDED: Final = ("PYTHON", "LD_", "SSL_CERT_", "OPENSSL_", "RES_OPTIONS", "LOCALDOMAIN", "KUBERNETES_SERVICE_")
+_PASSED_VARIABLES: Final = frozenset({"HOME", "USER", "LOGNAME", "LANG", "LANGUAGE", "TZ", "TMPDIR"})
+_RAFTCHAOS_PREFIX: Final = "RAFTCHAOS_"
+_RUNTIME_PREFIXES: Final = (
+    "PYTHON",
+    "LD_",
+    "SSL_CERT_",
+    "OPENSSL_",
+    "RES_OPTIONS",
+    "LOCALDOMAIN",
+    "KUBERNETES_SERVICE_",
+)
 """The prefixes of the environment variables that locate libraries, certificates and hosts."""
-_STANDARD: Final = 2
+_STDERR_FD: Final = 2
 """The highest file descriptor of the standard streams."""
-_KILLED: Final = 1.0
+_KILL_TIMEOUT_SECONDS: Final = 1.0
 """The time to wait for a killed process to exit. A process that is blocked on a disk takes longer."""
-_LINKS: Final = 40
+_MAX_SYMLINKS: Final = 40
 """The number of symbolic links that the kernel follows in one path."""
 _OUTPUT_DRAIN_SECONDS: Final = 0.05
 """The time to read the remaining output after a process has exited."""
-_CODE: Final = os.path.abspath(f"{__file__}/../../..")
+_SOURCE_ROOT: Final = os.path.abspath(f"{__file__}/../../..")
 
 
-def python(*arguments: str) -> list[str]:
+def python_command(*arguments: str) -> list[str]:
     """Return the command that runs this interpreter with arguments such as `-m MODULE`.
 
     The child imports neither from the working directory (`-P`) nor from locations that this process ignores.
@@ -65,35 +73,35 @@ def python(*arguments: str) -> list[str]:
     return [sys.executable, *isolation_flags, "-P", *arguments]
 
 
-def inherited(extra: Mapping[str, str] | None = None) -> dict[str, str]:
+def inherited_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     """Return the environment for a raftchaos process: that of this process, plus `extra`."""
-    return _with_code({**os.environ, **(extra or {})})
+    return _with_python_path({**os.environ, **(extra or {})})
 
 
-def _with_code(environment: dict[str, str]) -> dict[str, str]:
+def _with_python_path(environment: dict[str, str]) -> dict[str, str]:
     """Make the entries of PYTHONPATH absolute, and put this source tree first unless it is installed.
 
     Empty entries, which a stray colon produces, are dropped because they would mean the working directory.
     """
     paths = [os.path.abspath(path) for path in environment.pop("PYTHONPATH", "").split(os.pathsep) if path]
-    is_installed = _CODE in (*site.getsitepackages(), site.getusersitepackages())
+    is_installed = _SOURCE_ROOT in (*site.getsitepackages(), site.getusersitepackages())
     if not is_installed:
-        paths.insert(0, _CODE)
+        paths.insert(0, _SOURCE_ROOT)
     if paths:
         environment["PYTHONPATH"] = os.pathsep.join(dict.fromkeys(paths))
     return environment
 
 
-def sparse() -> dict[str, str]:
+def sandbox_environment() -> dict[str, str]:
     """Return the environment for a raftchaos process that handles untrusted input.
 
     It holds only `minimal_environment` and the variables that Python and its libraries need.
     """
-    runtime_variables = {name: value for name, value in os.environ.items() if name.startswith(_NEEDED)}
-    return _with_code({**runtime_variables, **small()})
+    runtime_variables = {name: value for name, value in os.environ.items() if name.startswith(_RUNTIME_PREFIXES)}
+    return _with_python_path({**runtime_variables, **minimal_environment()})
 
 
-def small(extra: Mapping[str, str] | None = None) -> dict[str, str]:
+def minimal_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     """Return the environment for an external program, which never includes a token of raftchaos.
 
     It holds the user, the locale, basic directories, the marks by which the process can be found later, and `extra`.
@@ -101,24 +109,26 @@ def small(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     passed_variables = {
         name: value
         for name, value in os.environ.items()
-        if name in _TOLD or name.startswith("LC_") or (name.startswith(_OURS) and not name.endswith("TOKEN"))
+        if name in _PASSED_VARIABLES
+        or name.startswith("LC_")
+        or (name.startswith(_RAFTCHAOS_PREFIX) and not name.endswith("TOKEN"))
     }
-    return {**passed_variables, "PATH": os.pathsep.join(_places()), **(extra or {})}
+    return {**passed_variables, "PATH": os.pathsep.join(_search_path()), **(extra or {})}
 
 
-def find(name: str) -> str | None:
+def find_program(name: str) -> str | None:
     """Return the path of an installed program that only root and this user can change, or None."""
     # Imported lazily, because most commands run no program and shutil is slow to import.
     from shutil import which
 
-    for directory in _places():
+    for directory in _search_path():
         path = which(name, path=directory)
-        if path is not None and (directory in _SYSTEM or not changeable(Path(path))):
+        if path is not None and (directory in _SYSTEM_DIRECTORIES or not is_replaceable_by_others(Path(path))):
             return path
     return None
 
 
-def changeable(path: Path) -> bool:
+def is_replaceable_by_others(path: Path) -> bool:
     """Return whether another user can replace this path, or any directory or symbolic link that leads to it."""
     resolved = Path("/")
     link_count = 0
@@ -132,7 +142,7 @@ def changeable(path: Path) -> bool:
             status = current.lstat()
             is_link = stat.S_ISLNK(status.st_mode)
             is_shared = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not status.st_mode & stat.S_ISVTX
-            if status.st_uid not in trusted_uids or (is_shared and not is_link) or link_count > _LINKS:
+            if status.st_uid not in trusted_uids or (is_shared and not is_link) or link_count > _MAX_SYMLINKS:
                 return True
             if is_link:
                 link_count += 1
@@ -146,7 +156,7 @@ def changeable(path: Path) -> bool:
 
 def start(command: Sequence[str], environment: Mapping[str, str], **options: Any) -> Process:
     """Start a process. `options` are passed to `subprocess.Popen`. Raises OSError."""
-    return subprocess.Popen(_found(command), env=environment, **_safe(options))
+    return subprocess.Popen(_resolve_command(command), env=environment, **_with_safe_defaults(options))
 
 
 async def start_async(
@@ -155,10 +165,12 @@ async def start_async(
     """Start a process like `start`, but on the event loop."""
     import asyncio
 
-    return await asyncio.create_subprocess_exec(*_found(command), env=environment, **_safe(options))
+    return await asyncio.create_subprocess_exec(
+        *_resolve_command(command), env=environment, **_with_safe_defaults(options)
+    )
 
 
-async def until_ended(process: asyncio.subprocess.Process, max_bytes: int) -> str:
+async def wait_for_output(process: asyncio.subprocess.Process, max_bytes: int) -> str:
     """Wait for a process to exit, and return the last `max_bytes` of its output as text.
 
     This does not wait for the end of the output, which the process's children may keep open. Cancellation kills the
@@ -168,14 +180,14 @@ async def until_ended(process: asyncio.subprocess.Process, max_bytes: int) -> st
 
     assert process.stdout is not None
     tail = bytearray()
-    reader = asyncio.ensure_future(_keep_end(process.stdout, tail, max_bytes))
+    reader = asyncio.ensure_future(_read_tail(process.stdout, tail, max_bytes))
     try:
         await process.wait()
         await asyncio.wait([reader], timeout=_OUTPUT_DRAIN_SECONDS)
     except asyncio.CancelledError:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-        await asyncio.wait([asyncio.ensure_future(process.wait())], timeout=_KILLED)
+        await asyncio.wait([asyncio.ensure_future(process.wait())], timeout=_KILL_TIMEOUT_SECONDS)
         raise
     finally:
         reader.cancel()
@@ -183,13 +195,13 @@ async def until_ended(process: asyncio.subprocess.Process, max_bytes: int) -> st
     return bytes(tail).decode(errors="replace")
 
 
-async def _keep_end(stream: asyncio.StreamReader, tail: bytearray, max_bytes: int) -> None:
+async def _read_tail(stream: asyncio.StreamReader, tail: bytearray, max_bytes: int) -> None:
     while data := await stream.read(max_bytes):
         tail += data
         del tail[:-max_bytes]
 
 
-def event_loop() -> asyncio.AbstractEventLoop:
+def new_event_loop() -> asyncio.AbstractEventLoop:
     """Create an event loop, using uvloop if it is installed."""
     import asyncio
 
@@ -200,17 +212,17 @@ def event_loop() -> asyncio.AbstractEventLoop:
     return uvloop.new_event_loop()
 
 
-def begin() -> None:
+def reset_inherited_state() -> None:
     """Repair harmful inherited state: closed standard streams, leaked file descriptors and signal settings."""
     # Fill closed standard streams with /dev/null. Otherwise the next file to be opened could become standard error, and
     # child processes would write their logs into it.
-    while (null_fd := os.open(os.devnull, os.O_RDWR)) <= _STANDARD:
+    while (null_fd := os.open(os.devnull, os.O_RDWR)) <= _STDERR_FD:
         continue
     os.close(null_fd)
     # uvloop passes every inheritable descriptor on to child processes.
     for fd in map(int, os.listdir("/proc/self/fd")):
         with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
-            os.set_inheritable(fd, fd <= _STANDARD)
+            os.set_inheritable(fd, fd <= _STDERR_FD)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If SIGCHLD is ignored, the exit status of children is lost.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
@@ -223,9 +235,9 @@ def run(
     Raises OSError or `subprocess.TimeoutExpired`.
     """
     return subprocess.run(
-        _found(command),
+        _resolve_command(command),
         cwd="/",
-        env=small({"LC_ALL": "C"}),
+        env=minimal_environment({"LC_ALL": "C"}),
         input=text,
         capture_output=True,
         text=True,
@@ -235,34 +247,38 @@ def run(
     )
 
 
-def _safe(options: dict[str, Any]) -> dict[str, Any]:
+def _with_safe_defaults(options: dict[str, Any]) -> dict[str, Any]:
     return {"cwd": "/", "stdin": subprocess.DEVNULL, **options}
 
 
-def _found(command: Sequence[str]) -> list[str]:
-    program = command[0] if os.path.isabs(command[0]) else find(command[0])
+def _resolve_command(command: Sequence[str]) -> list[str]:
+    program = command[0] if os.path.isabs(command[0]) else find_program(command[0])
     if program is None:
         raise FileNotFoundError(errno.ENOENT, "it is not installed", command[0])
     return [program, *command[1:]]
 
 
-def _places() -> tuple[str, ...]:
+def _search_path() -> tuple[str, ...]:
     """Return the directories in which to search for programs."""
-    return places_in(os.environ.get("PATH", os.defpath))
+    return trusted_directories(os.environ.get("PATH", os.defpath))
 
 
 @functools.lru_cache(4)
-def places_in(path: str) -> tuple[str, ...]:
+def trusted_directories(path: str) -> tuple[str, ...]:
     """Return the directories of a `PATH` to which no other user can add a program, plus the `sbin` directories.
 
     The result is cached, because only root and this user can change it.
     """
-    trusted = [directory for directory in path.split(os.pathsep) if directory in _SYSTEM or _is_closed(directory)]
-    return tuple(dict.fromkeys([*trusted, *_SBIN]))
+    trusted = [
+        directory
+        for directory in path.split(os.pathsep)
+        if directory in _SYSTEM_DIRECTORIES or _is_trusted_directory(directory)
+    ]
+    return tuple(dict.fromkeys([*trusted, *_SBIN_DIRECTORIES]))
 
 
-def _is_closed(directory: str) -> bool:
+def _is_trusted_directory(directory: str) -> bool:
     """Return whether no other user can add a program to this directory. Sticky directories like /tmp fail."""
-    if not os.path.isabs(directory) or changeable(Path(directory)):
+    if not os.path.isabs(directory) or is_replaceable_by_others(Path(directory)):
         return False
     return not os.stat(directory).st_mode & (stat.S_IWGRP | stat.S_IWOTH)

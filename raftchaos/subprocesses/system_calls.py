@@ -13,40 +13,40 @@ import struct
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-Conditions = tuple[tuple[int, int, tuple[int, ...]], ...]
+ArgumentConditions = tuple[tuple[int, int, tuple[int, ...]], ...]
 """Restrictions on arguments, each as the argument's index, a mask, and the values allowed after masking."""
 
 
-class _Machine(NamedTuple):
+class _Architecture(NamedTuple):
     """A CPU architecture."""
 
-    audit: int
+    audit_arch: int
     """The architecture's AUDIT_ARCH value from linux/audit.h."""
-    place: int
+    column: int
     """The position of the architecture's system call numbers in the entries of `ALLOWED_SYSCALLS`."""
 
 
-_MACHINES: Final = {"x86_64": _Machine(0xC000003E, 0), "aarch64": _Machine(0xC00000B7, 1)}
-_SECCOMP: Final = (317, 277)
-_FILTER: Final = 1
-_ALL_THREADS: Final = 1
+_ARCHITECTURES: Final = {"x86_64": _Architecture(0xC000003E, 0), "aarch64": _Architecture(0xC00000B7, 1)}
+_SYS_SECCOMP: Final = (317, 277)
+_SECCOMP_SET_MODE_FILTER: Final = 1
+_SECCOMP_FILTER_FLAG_TSYNC: Final = 1
 
-_NOWHERE: Final = -1
+_UNAVAILABLE: Final = -1
 """The placeholder for a system call that an architecture does not have."""
-_FAST_OPEN: Final = 0x2000_0000
+_MSG_FASTOPEN: Final = 0x2000_0000
 """A flag that must be denied, because sending with it can connect and disconnect a socket."""
 
-CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
+ALLOWED_SYSCALLS: Final[Mapping[str, tuple[int, int, ArgumentConditions]]] = {
     # I/O on existing connections, with the most frequent calls first
-    "epoll_wait": (232, _NOWHERE, ()),
+    "epoll_wait": (232, _UNAVAILABLE, ()),
     "epoll_pwait": (281, 22, ()),
     "recvfrom": (45, 207, ()),
     "read": (0, 63, ()),
-    "sendto": (44, 206, ((3, _FAST_OPEN, (0,)),)),
+    "sendto": (44, 206, ((3, _MSG_FASTOPEN, (0,)),)),
     "epoll_ctl": (233, 21, ()),
     "write": (1, 64, ()),
     "close": (3, 57, ()),
-    "sendmsg": (46, 211, ((2, _FAST_OPEN, (0,)),)),
+    "sendmsg": (46, 211, ((2, _MSG_FASTOPEN, (0,)),)),
     "recvmsg": (47, 212, ()),
     "readv": (19, 65, ()),
     "writev": (20, 66, ()),
@@ -62,9 +62,9 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
     "futex": (202, 98, ()),
     "epoll_create1": (291, 20, ()),
     "epoll_pwait2": (441, 441, ()),
-    "poll": (7, _NOWHERE, ()),
+    "poll": (7, _UNAVAILABLE, ()),
     "ppoll": (271, 73, ()),
-    "select": (23, _NOWHERE, ()),
+    "select": (23, _UNAVAILABLE, ()),
     "pselect6": (270, 72, ()),
     "nanosleep": (35, 101, ()),
     "clock_nanosleep": (230, 115, ()),
@@ -74,7 +74,7 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
     "clock_gettime": (228, 113, ()),
     "clock_getres": (229, 114, ()),
     "gettimeofday": (96, 169, ()),
-    "time": (201, _NOWHERE, ()),
+    "time": (201, _UNAVAILABLE, ()),
     "getrusage": (98, 165, ()),
     "getpid": (39, 172, ()),
     "gettid": (186, 178, ()),
@@ -101,67 +101,72 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
 """The allowed system calls, each with its numbers on x86_64 and aarch64 and the conditions on its arguments."""
 
 # BPF opcodes from linux/filter.h
-_LOAD = 0x20
-_AND = 0x54
-_EQUAL = 0x15
-_RETURN = 0x06
+_BPF_LOAD = 0x20
+_BPF_AND = 0x54
+_BPF_JUMP_IF_EQUAL = 0x15
+_BPF_RETURN = 0x06
 # Offsets in struct seccomp_data
-_NUMBER = 0
-_AUDIT = 4
-_ARGUMENTS = 16
+_SYSCALL_NUMBER_OFFSET = 0
+_ARCH_OFFSET = 4
+_ARGUMENTS_OFFSET = 16
 # Return values of the filter
-_ALLOW = 0x7FFF_0000
-_KILL = 0x8000_0000
-_MISSING = 0x0005_0000 | 38  # SECCOMP_RET_ERRNO | ENOSYS
+_RET_ALLOW = 0x7FFF_0000
+_RET_KILL_PROCESS = 0x8000_0000
+_RET_ENOSYS = 0x0005_0000 | 38  # SECCOMP_RET_ERRNO | ENOSYS
 
 _INSTRUCTION_BYTES: Final = 8
 _ARGUMENT_BYTES: Final = 8
 
 
-def restrict() -> None:
+def install_filter() -> None:
     """Irreversibly restrict all threads of this process to the allowed system calls. Raises OSError."""
-    architecture = _MACHINES.get(platform.machine())
+    architecture = _ARCHITECTURES.get(platform.machine())
     if architecture is None or struct.calcsize("P") != 8:
         raise OSError(0, f"raftchaos has no list of system calls for {platform.machine()}")
-    program = b"".join(_program(architecture))
+    program = b"".join(_build_program(architecture))
     program_buffer = ctypes.create_string_buffer(program, len(program))
     instruction_count = len(program) // _INSTRUCTION_BYTES
     sock_fprog = ctypes.create_string_buffer(
         struct.pack("HxxxxxxP", instruction_count, ctypes.addressof(program_buffer))
     )
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.syscall(_SECCOMP[architecture.place], _FILTER, _ALL_THREADS, sock_fprog) != 0:
+    if (
+        libc.syscall(
+            _SYS_SECCOMP[architecture.column], _SECCOMP_SET_MODE_FILTER, _SECCOMP_FILTER_FLAG_TSYNC, sock_fprog
+        )
+        != 0
+    ):
         error_number = ctypes.get_errno()
         raise OSError(error_number, f"seccomp: {os.strerror(error_number)}")
 
 
-def _program(architecture: _Machine) -> Iterator[bytes]:
-    yield _code(_LOAD, _AUDIT)
-    yield _code(_EQUAL, architecture.audit, 1, 0)
-    yield _code(_RETURN, _KILL)  # Another architecture numbers its calls differently.
-    yield _code(_LOAD, _NUMBER)
-    for *numbers, conditions in CALLS.values():
-        number = numbers[architecture.place]
-        if number == _NOWHERE:
+def _build_program(architecture: _Architecture) -> Iterator[bytes]:
+    yield _instruction(_BPF_LOAD, _ARCH_OFFSET)
+    yield _instruction(_BPF_JUMP_IF_EQUAL, architecture.audit_arch, 1, 0)
+    yield _instruction(_BPF_RETURN, _RET_KILL_PROCESS)  # Another architecture numbers its calls differently.
+    yield _instruction(_BPF_LOAD, _SYSCALL_NUMBER_OFFSET)
+    for *numbers, conditions in ALLOWED_SYSCALLS.values():
+        number = numbers[architecture.column]
+        if number == _UNAVAILABLE:
             continue
-        argument_checks = [instruction for condition in conditions for instruction in _checked(*condition)]
-        yield _code(_EQUAL, number, 0, len(argument_checks) + 1)
+        argument_checks = [instruction for condition in conditions for instruction in _check_argument(*condition)]
+        yield _instruction(_BPF_JUMP_IF_EQUAL, number, 0, len(argument_checks) + 1)
         yield from argument_checks
-        yield _code(_RETURN, _ALLOW)
-    yield _code(_RETURN, _MISSING)
+        yield _instruction(_BPF_RETURN, _RET_ALLOW)
+    yield _instruction(_BPF_RETURN, _RET_ENOSYS)
 
 
-def _checked(argument: int, mask: int, values: tuple[int, ...]) -> Iterator[bytes]:
+def _check_argument(argument: int, mask: int, values: tuple[int, ...]) -> Iterator[bytes]:
     """Yield instructions that deny the call unless an argument has one of the allowed values.
 
     Only the lower 32 bits are compared, because the kernel ignores the rest of these arguments.
     """
-    yield _code(_LOAD, _ARGUMENTS + _ARGUMENT_BYTES * argument)
-    yield _code(_AND, mask)
+    yield _instruction(_BPF_LOAD, _ARGUMENTS_OFFSET + _ARGUMENT_BYTES * argument)
+    yield _instruction(_BPF_AND, mask)
     for index, value in enumerate(values):
-        yield _code(_EQUAL, value, len(values) - index, 0)
-    yield _code(_RETURN, _MISSING)
+        yield _instruction(_BPF_JUMP_IF_EQUAL, value, len(values) - index, 0)
+    yield _instruction(_BPF_RETURN, _RET_ENOSYS)
 
 
-def _code(opcode: int, operand: int, jump_if_true: int = 0, jump_if_false: int = 0) -> bytes:
+def _instruction(opcode: int, operand: int, jump_if_true: int = 0, jump_if_false: int = 0) -> bytes:
     return struct.pack("HBBI", opcode, jump_if_true, jump_if_false, operand)

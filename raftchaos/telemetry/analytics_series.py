@@ -6,16 +6,22 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 
-from raftchaos.core.foretold import COMPONENTS, FAILURES, FORETOLD, LIMITED, AnalystReport
+from raftchaos.core.foretold import (
+    COMPONENTS,
+    EXHAUSTIBLE_RESOURCES,
+    FORECAST_FAILURE_REASONS,
+    FORECAST_METRICS,
+    AnalystReport,
+)
 from raftchaos.core.measures.health import TOTAL
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.api.analytics import AnomalyType, HealthScore
-from raftchaos.telemetry.catalogue.analytics import HEALTH, SEVERITIES
-from raftchaos.telemetry.counts import Counts
-from raftchaos.telemetry.families import Family, by_label, family, milliseconds, single
+from raftchaos.telemetry.catalogue.analytics import HEALTH_COMPONENTS, SEVERITIES
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.families import Family, by_label, family, histogram_from_ms, unlabeled
 
 
-def analytics_families(report: AnalystReport, health: HealthScore | None, counts: Counts) -> Iterator[Family]:
+def analytics_families(report: AnalystReport, health: HealthScore | None, counts: PeerCounters) -> Iterator[Family]:
     """Yield all these families, even if the report is empty because the analyst is down or has not started."""
     yield by_label("raftchaos_chaos_events_total", counts.events)
     anomaly_counts: dict[tuple[str, ...], int] = {
@@ -23,41 +29,48 @@ def analytics_families(report: AnalystReport, health: HealthScore | None, counts
     }
     label_sets = product(map(str, AnomalyType), SEVERITIES, ("true", "false"))
     yield family("raftchaos_anomalies_total", [(labels, anomaly_counts.get(labels, 0)) for labels in label_sets])
-    yield milliseconds("raftchaos_detection_seconds", LogHistogram.unpacked(report.detections))
-    yield single("raftchaos_chaos_impact_severity", report.worst)
+    yield histogram_from_ms("raftchaos_detection_seconds", LogHistogram.unpack(report.detection_delays))
+    yield unlabeled("raftchaos_chaos_impact_severity", report.max_severity)
     points = {factor.component: factor.points for factor in health.factors} if health else {}
     if health and health.score is not None:
         points[TOTAL] = health.score
-    yield by_label("raftchaos_health_score", {name: points.get(name, math.nan) for name in HEALTH})
-    yield single("raftchaos_predictions_total", report.predictions)
-    yield from _forecasts(report)
-    yield _decomposition(report)
-    dropped = {name: report.dropped.get(name, 0) for name in ("queue", "late", "ahead")}
+    yield by_label("raftchaos_health_score", {name: points.get(name, math.nan) for name in HEALTH_COMPONENTS})
+    yield unlabeled("raftchaos_predictions_total", report.predictions)
+    yield from _forecast_families(report)
+    yield _decomposition_family(report)
+    dropped = {name: report.dropped_events.get(name, 0) for name in ("queue", "late", "ahead")}
     yield by_label("raftchaos_recording_dropped_total", dropped)
 
 
-def _forecasts(report: AnalystReport) -> Iterator[Family]:
-    yield single("raftchaos_forecast_error_ratio", report.error)
-    yield single("raftchaos_forecast_coverage_ratio", report.coverage)
-    yield by_label("raftchaos_forecast_failures_total", {reason: report.failed.get(reason, 0) for reason in FAILURES})
-    due_forecasts = report.due.items()
-    yield _by_metric(
-        "raftchaos_forecast_predicted", FORETOLD, {metric: forecast.predicted for metric, forecast in due_forecasts}
+def _forecast_families(report: AnalystReport) -> Iterator[Family]:
+    yield unlabeled("raftchaos_forecast_error_ratio", report.forecast_error)
+    yield unlabeled("raftchaos_forecast_coverage_ratio", report.forecast_coverage)
+    yield by_label(
+        "raftchaos_forecast_failures_total",
+        {reason: report.forecast_failures.get(reason, 0) for reason in FORECAST_FAILURE_REASONS},
     )
-    yield _by_metric("raftchaos_forecast_lower", FORETOLD, {metric: forecast.low for metric, forecast in due_forecasts})
+    due_forecasts = report.due_insights.items()
     yield _by_metric(
-        "raftchaos_forecast_upper", FORETOLD, {metric: forecast.high for metric, forecast in due_forecasts}
+        "raftchaos_forecast_predicted",
+        FORECAST_METRICS,
+        {metric: forecast.predicted for metric, forecast in due_forecasts},
     )
     yield _by_metric(
-        "raftchaos_forecast_actual", FORETOLD, {metric: forecast.actual for metric, forecast in due_forecasts}
+        "raftchaos_forecast_lower", FORECAST_METRICS, {metric: forecast.low for metric, forecast in due_forecasts}
     )
-    crossing = {metric: forecast.crossing_probability for metric, forecast in report.open.items()}
-    yield _by_metric("raftchaos_forecast_crossing_probability", LIMITED, crossing)
+    yield _by_metric(
+        "raftchaos_forecast_upper", FORECAST_METRICS, {metric: forecast.high for metric, forecast in due_forecasts}
+    )
+    yield _by_metric(
+        "raftchaos_forecast_actual", FORECAST_METRICS, {metric: forecast.actual for metric, forecast in due_forecasts}
+    )
+    crossing = {metric: forecast.crossing_probability for metric, forecast in report.pending_insights.items()}
+    yield _by_metric("raftchaos_forecast_crossing_probability", EXHAUSTIBLE_RESOURCES, crossing)
 
 
-def _decomposition(report: AnalystReport) -> Family:
+def _decomposition_family(report: AnalystReport) -> Family:
     samples: list[tuple[tuple[str, ...], float]] = []
-    for metric, component in product(FORETOLD, COMPONENTS):
+    for metric, component in product(FORECAST_METRICS, COMPONENTS):
         latest = report.components.get(metric)
         samples.append(((metric, component), math.nan if latest is None else getattr(latest, component)))
     return family("raftchaos_decomposition", samples)

@@ -23,12 +23,12 @@ from typing import BinaryIO, Final, cast
 import msgspec
 
 from raftchaos import limits
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import write_all, write_atomically
 from raftchaos.model.api.access import AuditGap, AuditLine
 
-_AUDIT_INTERVAL: Final = 0.2
-_PACKED: Final = ".gz"
+_WRITE_INTERVAL_SECONDS: Final = 0.2
+_COMPRESSED_SUFFIX: Final = ".gz"
 _GZIP_LEVEL: Final = 6
 _NUMBER_DIGITS: Final = 8
 
@@ -48,71 +48,71 @@ class AuditFile:
             HostEnvironmentError: The folder cannot be used.
         """
         self._folder = folder
-        self._lost = on_lost
+        self._on_lost = on_lost
         self._queue: deque[tuple[int, AuditLine]] = deque()
-        self._wake = asyncio.Event()
+        self._has_records = asyncio.Event()
         self._lock = threading.Lock()  # A write may outlive the task that started it and overlap the next.
         self._failing = False
         self._fd = -1
         self._size = 0
-        self._last = 0
+        self._last_written_index = 0
         try:
             self._folder.mkdir(mode=0o700, exist_ok=True)
             self._open()
         except OSError as error:
-            raise MachineUnusable(f"cannot write the audit trail in {self._folder}: {error.strerror}") from error
-        self._taken = self._last
+            raise HostEnvironmentError(f"cannot write the audit trail in {self._folder}: {error.strerror}") from error
+        self._last_queued_index = self._last_written_index
 
-    def take(self, previous_index: int, record: AuditLine) -> None:
+    def enqueue(self, previous_index: int, record: AuditLine) -> None:
         """Queue a record, unless it is already in the trail or the queue is full.
 
         Args:
             previous_index: The Raft index of the preceding record, by which gaps are detected.
         """
-        if record.index <= self._taken:
+        if record.index <= self._last_queued_index:
             return
-        self._taken = record.index
-        if len(self._queue) >= limits.AUDIT_QUEUE:
-            self._lost(1)
+        self._last_queued_index = record.index
+        if len(self._queue) >= limits.MAX_QUEUED_AUDIT_RECORDS:
+            self._on_lost(1)
             return
         self._queue.append((previous_index, record))
-        self._wake.set()
+        self._has_records.set()
 
     async def run(self) -> None:
         """Write queued records in batches until cancelled."""
         while True:
-            await self._wake.wait()
-            await asyncio.sleep(_AUDIT_INTERVAL)
-            self._wake.clear()
+            await self._has_records.wait()
+            await asyncio.sleep(_WRITE_INTERVAL_SECONDS)
+            self._has_records.clear()
             await self.flush()
 
     async def flush(self) -> None:
         """Wait until every queued record has been written or reported as lost."""
-        self._report(*await asyncio.to_thread(self._write))
+        self._report_losses(*await asyncio.to_thread(self._write_queued))
 
     async def read(self, after: int | None, limit: int) -> list[AuditLine]:
         """Return up to `limit` records and gaps, oldest first: those after the index `after`, or else the newest."""
         await self.flush()
         if after is None:
-            return await asyncio.to_thread(self._newest, limit)
-        return await asyncio.to_thread(self._following, after, limit)
+            return await asyncio.to_thread(self._read_newest, limit)
+        return await asyncio.to_thread(self._read_after, after, limit)
 
     def close(self) -> None:
         """Write the queued records and close the file."""
-        self._report(*self._write())
+        self._report_losses(*self._write_queued())
         with self._lock:
             os.close(self._fd)
 
-    def _report(self, lost_lines: int, error: OSError | None) -> None:
+    def _report_losses(self, lost_lines: int, error: OSError | None) -> None:
         if lost_lines:
-            self._lost(lost_lines)
+            self._on_lost(lost_lines)
         if error is not None and not self._failing:
             log.error("the audit trail in %s lacks lines that could not be written: %s", self._folder, error.strerror)
         self._failing = error is not None
 
     # ---- Writing, in the worker thread
 
-    def _write(self) -> tuple[int, OSError | None]:
+    def _write_queued(self) -> tuple[int, OSError | None]:
         """Write the queued records, and return the number that could not be written and the last error.
 
         The next successful write marks the gap.
@@ -121,7 +121,7 @@ class AuditFile:
         last_error = None
         with self._lock:
             while self._queue:
-                batch = [self._queue.popleft() for _ in range(min(len(self._queue), limits.AUDIT_BATCH))]
+                batch = [self._queue.popleft() for _ in range(min(len(self._queue), limits.MAX_AUDIT_BATCH_LINES))]
                 try:
                     self._append(batch)
                 except OSError as error:
@@ -130,12 +130,12 @@ class AuditFile:
         return lost_lines, last_error
 
     def _append(self, batch: list[tuple[int, AuditLine]]) -> None:
-        if self._size >= limits.AUDIT_FILE:
+        if self._size >= limits.MAX_AUDIT_FILE_BYTES:
             # If no file descriptor is available, continue in the old file.
             with contextlib.suppress(OSError):
-                self._begin()
+                self._rotate()
         lines = []
-        last_index = self._last
+        last_index = self._last_written_index
         for previous_index, record in batch:
             if previous_index > last_index:
                 lines.append(AuditLine(gap=AuditGap(last_index + 1, previous_index)))
@@ -146,7 +146,7 @@ class AuditFile:
         except OSError:
             os.ftruncate(self._fd, self._size)
             raise
-        self._last = last_index
+        self._last_written_index = last_index
         self._size = os.lseek(self._fd, 0, os.SEEK_END)
 
     # ---- Files
@@ -155,25 +155,25 @@ class AuditFile:
         """Return the files, oldest first. If a crash left one both compressed and plain, it is listed once."""
         paths = sorted(self._folder.glob("[0-9]" * _NUMBER_DIGITS + ".jsonl*"))
         by_number = {path.name[:_NUMBER_DIGITS]: path for path in paths}
-        return [path for path in by_number.values() if path.suffix in (".jsonl", _PACKED)]
+        return [path for path in by_number.values() if path.suffix in (".jsonl", _COMPRESSED_SUFFIX)]
 
     def _open(self) -> None:
         """Open the newest file for appending, and remove any incomplete line that a crash has left at its end."""
         for path in reversed(self._files()):
-            with _opened(path) as file:
+            with _open_for_reading(path) as file:
                 data = file.read()
             self._size = data.rfind(b"\n") + 1
             if self._size:
-                self._last = max(map(_index, _shown(data.split(b"\n")[:-1])), default=0)
-                if path.suffix == _PACKED:  # The peer stopped after a rotation, before writing a line.
+                self._last_written_index = max(map(_last_index_of, _decode_lines(data.split(b"\n")[:-1])), default=0)
+                if path.suffix == _COMPRESSED_SUFFIX:  # The peer stopped after a rotation, before writing a line.
                     break
                 self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
                 os.ftruncate(self._fd, self._size)
                 return
             path.unlink()  # The file has no complete line.
-        self._begin()
+        self._rotate()
 
-    def _begin(self) -> None:
+    def _rotate(self) -> None:
         """Start a new file, delete the oldest ones, and compress the previous one."""
         files = self._files()
         number = int(files[-1].name[:_NUMBER_DIGITS]) + 1 if files else 1
@@ -183,43 +183,43 @@ class AuditFile:
             os.close(self._fd)
         self._fd = fd
         self._size = 0
-        for old in files[: max(len(files) + 1 - limits.AUDIT_FILES, 0)]:
+        for old in files[: max(len(files) + 1 - limits.MAX_AUDIT_FILES, 0)]:
             old.unlink(missing_ok=True)
-        if files and files[-1].suffix != _PACKED:
+        if files and files[-1].suffix != _COMPRESSED_SUFFIX:
             previous = files[-1]
             # The disk may be full, and an uncompressed file is just as valid.
-            with contextlib.suppress(OSError, MachineUnusable):
+            with contextlib.suppress(OSError, HostEnvironmentError):
                 compressed = gzip.compress(previous.read_bytes(), _GZIP_LEVEL)
-                write_atomically(previous.with_name(previous.name + _PACKED), compressed)
+                write_atomically(previous.with_name(previous.name + _COMPRESSED_SUFFIX), compressed)
                 previous.unlink()
 
-    def _newest(self, limit: int) -> list[AuditLine]:
+    def _read_newest(self, limit: int) -> list[AuditLine]:
         files = self._files()
         lines = list[AuditLine]()
         while files and len(lines) < limit:
-            with _opened(files.pop()) as file:
-                lines = [*_shown(file.read().split(b"\n")[:-1][-limit:]), *lines]
+            with _open_for_reading(files.pop()) as file:
+                lines = [*_decode_lines(file.read().split(b"\n")[:-1][-limit:]), *lines]
         return lines[-limit:]
 
-    def _following(self, after: int, limit: int) -> list[AuditLine]:
+    def _read_after(self, after: int, limit: int) -> list[AuditLine]:
         files = [path for path in self._files() if path.stat().st_size]  # A new file is still empty.
         # Skip the files that end at or before `after`.
-        while len(files) > 1 and next(map(_index, _lines(files[1])), 0) <= after + 1:
+        while len(files) > 1 and next(map(_last_index_of, _read_lines(files[1])), 0) <= after + 1:
             files.pop(0)
-        lines = (line for path in files for line in _lines(path) if _index(line) > after)
+        lines = (line for path in files for line in _read_lines(path) if _last_index_of(line) > after)
         return list(islice(lines, limit))
 
 
-def _opened(path: Path) -> BinaryIO:
-    return cast(BinaryIO, gzip.open(path)) if path.suffix == _PACKED else path.open("rb")
+def _open_for_reading(path: Path) -> BinaryIO:
+    return cast(BinaryIO, gzip.open(path)) if path.suffix == _COMPRESSED_SUFFIX else path.open("rb")
 
 
-def _lines(path: Path) -> Iterator[AuditLine]:
-    with _opened(path) as file:
-        yield from _shown(line for line in file if line.endswith(b"\n"))  # The last line may be incomplete.
+def _read_lines(path: Path) -> Iterator[AuditLine]:
+    with _open_for_reading(path) as file:
+        yield from _decode_lines(line for line in file if line.endswith(b"\n"))  # The last line may be incomplete.
 
 
-def _shown(lines: Iterable[bytes]) -> Iterator[AuditLine]:
+def _decode_lines(lines: Iterable[bytes]) -> Iterator[AuditLine]:
     """Yield the decoded lines. Damaged ones are logged and skipped."""
     for line in lines:
         try:
@@ -230,6 +230,6 @@ def _shown(lines: Iterable[bytes]) -> Iterator[AuditLine]:
             yield decoded
 
 
-def _index(line: AuditLine) -> int:
+def _last_index_of(line: AuditLine) -> int:
     """Return the highest Raft index that a record or a gap covers."""
     return line.index if line.gap is None else line.gap.last

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.core.measures.buckets import Buckets
+from raftchaos.core.measures.buckets import FixedBucketHistogram
 from raftchaos.core.measures.meter import Meter
 from raftchaos.telemetry.catalogue import BY_NAME
 from raftchaos.telemetry.catalogue.analytics import EVENT_VALUES
@@ -12,11 +12,11 @@ from raftchaos.telemetry.catalogue.orchestration import MODES, STEP_RESULTS
 from raftchaos.telemetry.catalogue.reporting import FAILED, NOTIFIER_TYPES, SENT
 
 
-def _buckets(name: str) -> Buckets:
-    return Buckets(BY_NAME[name].buckets)
+def _empty_histogram(name: str) -> FixedBucketHistogram:
+    return FixedBucketHistogram(BY_NAME[name].buckets)
 
 
-class Counts(Meter):
+class PeerCounters(Meter):
     """A `Meter` that keeps its measurements for Prometheus. Every known label value has a series from the start."""
 
     def __init__(self) -> None:
@@ -26,15 +26,15 @@ class Counts(Meter):
         self.effects = dict.fromkeys(FAULT_VALUES, 0)
         self.failed_reverts = dict.fromkeys(FAULT_VALUES, 0)
         self.events = dict.fromkeys(EVENT_VALUES, 0)
-        self.commits = _buckets("raftchaos_raft_commit_seconds")
-        self.snapshots = _buckets("raftchaos_raft_snapshot_seconds")
-        self.ticks = _buckets("raftchaos_raft_tick_late_seconds")
-        self.late = _buckets("raftchaos_event_loop_late_seconds")
-        self.reverts = _buckets("raftchaos_revert_seconds")
+        self.commit_durations = _empty_histogram("raftchaos_raft_commit_seconds")
+        self.snapshot_durations = _empty_histogram("raftchaos_raft_snapshot_seconds")
+        self.tick_delays = _empty_histogram("raftchaos_raft_tick_late_seconds")
+        self.loop_delays = _empty_histogram("raftchaos_event_loop_late_seconds")
+        self.revert_durations = _empty_histogram("raftchaos_revert_seconds")
         self.notice_attempts = {(notifier, result): 0 for notifier in NOTIFIER_TYPES for result in (SENT, FAILED)}
         self.audit_lost = 0
-        self.tasks = {mode: _buckets("raftchaos_task_duration_seconds") for mode in MODES}
-        self.steps = {result: _buckets("raftchaos_step_duration_seconds") for result in STEP_RESULTS}
+        self.task_durations = {mode: _empty_histogram("raftchaos_task_duration_seconds") for mode in MODES}
+        self.step_durations = {result: _empty_histogram("raftchaos_step_duration_seconds") for result in STEP_RESULTS}
 
     def heartbeat(self, node: str) -> None:
         """Count a ping from a node that this peer has answered as the leader."""
@@ -46,19 +46,19 @@ class Counts(Meter):
 
     def fault_injected(self, fault: str) -> None:
         """Count the injection of a fault of the given type on this node."""
-        count(self.injections, fault, 1)
+        increment(self.injections, fault, 1)
 
     def fault_effect(self, fault: str, touched: int) -> None:
         """Count the requests, connections or other units that an ended fault has affected on this node."""
-        count(self.effects, fault, max(touched, 0))
+        increment(self.effects, fault, max(touched, 0))
 
     def revert_failed(self, fault: str) -> None:
         """Count a failed attempt to revert a fault of the given type on this node."""
-        count(self.failed_reverts, fault, 1)
+        increment(self.failed_reverts, fault, 1)
 
     def reverted(self, seconds: float) -> None:
         """Record the time from the decision to end a run until all its faults were reverted."""
-        self.reverts.observe(seconds)
+        self.revert_durations.observe(seconds)
 
     def notified(self, notifier: str, result: str) -> None:
         """Count an attempt to deliver a notification, by type of notifier and result."""
@@ -71,35 +71,35 @@ class Counts(Meter):
 
     def committed(self, seconds: float) -> None:
         """Record the time from a proposal of this peer until it was applied here."""
-        self.commits.observe(seconds)
+        self.commit_durations.observe(seconds)
 
     def snapshot_made(self, seconds: float) -> None:
         """Record the time from the start of a snapshot until it was on disk."""
-        self.snapshots.observe(seconds)
+        self.snapshot_durations.observe(seconds)
 
     def tick_late(self, seconds: float) -> None:
         """Record how late Raft's timer fired."""
-        self.ticks.observe(seconds)
+        self.tick_delays.observe(seconds)
 
     def task_ended(self, mode: str, seconds: float) -> None:
         """Record the time from the submission of a task until its end."""
-        if mode in self.tasks:
-            self.tasks[mode].observe(seconds)
+        if mode in self.task_durations:
+            self.task_durations[mode].observe(seconds)
 
     def step_ended(self, result: str, seconds: float) -> None:
         """Record the time from the planning of a step until its end."""
-        if result in self.steps:
-            self.steps[result].observe(seconds)
+        if result in self.step_durations:
+            self.step_durations[result].observe(seconds)
 
     def event(self, event_type: str) -> None:
         """Count an applied event of the given type."""
-        count(self.events, event_type, 1)
+        increment(self.events, event_type, 1)
 
     def loop_late(self, seconds: float) -> None:
         """Record how late the event loop ran a timer."""
-        self.late.observe(seconds)
+        self.loop_delays.observe(seconds)
 
 
-def count(counters: dict[str, int], label_value: str, amount: int) -> None:
+def increment(counters: dict[str, int], label_value: str, amount: int) -> None:
     """Add `amount` to the counter of a label value, or to that of `OTHER` if the value has none."""
     counters[label_value if label_value in counters else OTHER] += amount

@@ -9,7 +9,7 @@ from prometheus_client.registry import Collector
 
 from raftchaos.clock import Clock
 from raftchaos.telemetry.analytics_series import analytics_families
-from raftchaos.telemetry.counts import Counts
+from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.families import Family
 from raftchaos.telemetry.fault_series import fault_families, traffic_families
 from raftchaos.telemetry.peer_series import coordination_families, process_families, raft_families, reporting_families
@@ -17,22 +17,22 @@ from raftchaos.telemetry.source import MetricsSource
 from raftchaos.telemetry.task_series import TaskSeries
 
 
-class Metrics:
+class MetricsExporter:
     """The exporter of the metrics of all of a peer's processes. Call it from the event loop's thread."""
 
-    def __init__(self, source: MetricsSource, clock: Clock, counts: Counts) -> None:
+    def __init__(self, source: MetricsSource, clock: Clock, counts: PeerCounters) -> None:
         self._registry = CollectorRegistry(auto_describe=False)
-        self._registry.register(_Exposition(source, clock, counts))
+        self._registry.register(_PeerCollector(source, clock, counts))
 
     def text(self) -> str:
         """Return all metrics in the Prometheus text format 0.0.4."""
         return generate_latest(self._registry).decode()
 
 
-class _Exposition(Collector):
+class _PeerCollector(Collector):
     """The prometheus_client collector that computes the metric families at each scrape."""
 
-    def __init__(self, source: MetricsSource, clock: Clock, counts: Counts) -> None:
+    def __init__(self, source: MetricsSource, clock: Clock, counts: PeerCounters) -> None:
         self._source = source
         self._clock = clock
         self._counts = counts

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 
-from raftchaos.core.measures.buckets import Buckets
+from raftchaos.core.measures.buckets import FixedBucketHistogram
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.telemetry.catalogue import BY_NAME
 
@@ -18,13 +18,13 @@ def family(name: str, samples: Iterable[Sample]) -> Family:
     """Return a counter or gauge with the given samples. Raise KeyError if the name is not in the catalog."""
     metric = BY_NAME[name]
     family_class = CounterMetricFamily if metric.type == "counter" else GaugeMetricFamily
-    metric_family = family_class(name, metric.meaning, labels=list(metric.labels))
+    metric_family = family_class(name, metric.description, labels=list(metric.labels))
     for labels, value in samples:
         metric_family.add_metric(list(labels), float(value))
     return metric_family
 
 
-def single(name: str, value: float) -> Family:
+def unlabeled(name: str, value: float) -> Family:
     """Return a counter or gauge without labels."""
     return family(name, [((), value)])
 
@@ -34,44 +34,44 @@ def by_label(name: str, values: Mapping[str, float]) -> Family:
     return family(name, [((key,), value) for key, value in values.items()])
 
 
-def histogram(name: str, buckets: Buckets) -> Family:
+def histogram(name: str, buckets: FixedBucketHistogram) -> Family:
     """Return a histogram without labels."""
     return histograms(name, {(): buckets})
 
 
-def histograms(name: str, values: Mapping[Sequence[str], Buckets]) -> Family:
+def histograms(name: str, values: Mapping[Sequence[str], FixedBucketHistogram]) -> Family:
     """Return a family with one histogram for each combination of label values."""
-    metric_family = _empty(name)
+    metric_family = _empty_histogram(name)
     for labels, buckets in values.items():
-        _add(metric_family, labels, buckets.bounds, buckets.cumulative(), buckets.total)
+        _add_histogram(metric_family, labels, buckets.bounds, buckets.cumulative(), buckets.total)
     return metric_family
 
 
-def milliseconds(name: str, histogram_ms: LogHistogram) -> Family:
+def histogram_from_ms(name: str, histogram_ms: LogHistogram) -> Family:
     """Return an unlabeled histogram in seconds, from one that another process has recorded in milliseconds."""
-    return labelled_milliseconds(name, {(): histogram_ms})
+    return histograms_from_ms(name, {(): histogram_ms})
 
 
-def labelled_milliseconds(name: str, values: Mapping[Sequence[str], LogHistogram]) -> Family:
+def histograms_from_ms(name: str, values: Mapping[Sequence[str], LogHistogram]) -> Family:
     """Return a family of histograms in seconds, from one in milliseconds for each combination of label values."""
-    metric_family = _empty(name)
+    metric_family = _empty_histogram(name)
     bounds = BY_NAME[name].buckets
     for labels, histogram_ms in values.items():
-        _add(
+        _add_histogram(
             metric_family,
             labels,
             bounds,
-            histogram_ms.at_most([1000 * bound for bound in bounds]),
+            histogram_ms.cumulative_counts([1000 * bound for bound in bounds]),
             histogram_ms.total / 1000,
         )
     return metric_family
 
 
-def _empty(name: str) -> HistogramMetricFamily:
-    return HistogramMetricFamily(name, BY_NAME[name].meaning, labels=list(BY_NAME[name].labels))
+def _empty_histogram(name: str) -> HistogramMetricFamily:
+    return HistogramMetricFamily(name, BY_NAME[name].description, labels=list(BY_NAME[name].labels))
 
 
-def _add(
+def _add_histogram(
     metric_family: HistogramMetricFamily,
     labels: Sequence[str],
     bounds: Sequence[float],

@@ -10,23 +10,23 @@ import re
 from typing import Any
 
 from raftchaos.core import reasons
-from raftchaos.core.history import load
+from raftchaos.core.history import decode_summary
 from raftchaos.core.measures.meter import Meter
 from raftchaos.core.planning.estimate import StepStatus, step_status
-from raftchaos.core.progress import FAILING, Progress, slot_of, slots
+from raftchaos.core.progress import FAILING_STATES, Progress, slot_of, slots
 from raftchaos.core.state import ClusterState
-from raftchaos.logs import about
+from raftchaos.logs import log_context
 from raftchaos.model.events import Event, EventType
-from raftchaos.model.runs import ENDED, Run, RunId, RunStatus
-from raftchaos.model.statuses import FINAL
+from raftchaos.model.runs import ENDED_RUN_STATUSES, Run, RunId, RunStatus
+from raftchaos.model.statuses import FINAL_TASK_STATUSES
 
 log = logging.getLogger(__name__)
 
-_SIMPLE = re.compile(r"[\w.:,/+-]+")
-_RUN_ENDED = frozenset(map(str, ENDED))
-_TASK_ENDED = frozenset(map(str, FINAL))
-_ENDED = frozenset({StepStatus.SUCCEEDED, StepStatus.FAILED, StepStatus.SKIPPED})
-_Step = tuple[int, int]  # The iteration and the index of the step.
+_NEEDS_NO_QUOTES = re.compile(r"[\w.:,/+-]+")
+_FINAL_RUN_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
+_FINAL_TASK_STATUSES = frozenset(map(str, FINAL_TASK_STATUSES))
+_FINAL_STEP_STATUSES = frozenset({StepStatus.SUCCEEDED, StepStatus.FAILED, StepStatus.SKIPPED})
+_StepKey = tuple[int, int]  # The iteration and the index of the step.
 
 
 class LiveEvents:
@@ -38,37 +38,37 @@ class LiveEvents:
     def __init__(self, meter: Meter) -> None:
         self._meter = meter
         # The steps of each unfinished task that have already been counted.
-        self._failed: dict[str, set[_Step]] = {}
-        self._ended: dict[str, set[_Step]] = {}
+        self._failed_steps: dict[str, set[_StepKey]] = {}
+        self._ended_steps: dict[str, set[_StepKey]] = {}
 
     def on_event(self, event: Event, state: ClusterState) -> None:
         """Count and log an event, given the state after it."""
         self._meter.event(event.type)
         if event.type is not EventType.RUN_STATUS:  # The node of a run logs its status changes.
-            with about(task=event.task):
-                log.info("%s", _told(event))
-        if event.type is EventType.RUN_STATUS and event.run and event.data.get("to") in _RUN_ENDED:
-            self._look_at_step(RunId.parse(event.run), state)
-        elif event.type is EventType.TASK_STATUS and event.data.get("to") in _TASK_ENDED:
-            self._failed.pop(event.task, None)
-            self._ended.pop(event.task, None)
-            self._look_at_end(event.task, state)
+            with log_context(task=event.task):
+                log.info("%s", _format_event(event))
+        if event.type is EventType.RUN_STATUS and event.run and event.data.get("to") in _FINAL_RUN_STATUSES:
+            self._on_run_ended(RunId.parse(event.run), state)
+        elif event.type is EventType.TASK_STATUS and event.data.get("to") in _FINAL_TASK_STATUSES:
+            self._failed_steps.pop(event.task, None)
+            self._ended_steps.pop(event.task, None)
+            self._on_task_ended(event.task, state)
 
-    def _look_at_end(self, task: str, state: ClusterState) -> None:
+    def _on_task_ended(self, task: str, state: ClusterState) -> None:
         data = state.finished.get(task)
         if data is not None:
-            summary = load(data)
+            summary = decode_summary(data)
             self._meter.task_ended(summary.mode, (summary.ended_ms - summary.submitted_ms) / 1000)
 
-    def _look_at_step(self, run: RunId, state: ClusterState) -> None:
+    def _on_run_ended(self, run: RunId, state: ClusterState) -> None:
         """Count the run's step if it has just failed or ended.
 
         A step may have hundreds of runs. Until they have all ended, only the slot of this run is examined.
         """
         task = state.tasks.get(run.task)
         step = (run.iteration, run.step)
-        failed_steps = self._failed.get(run.task, set())
-        ended_steps = self._ended.get(run.task, set())
+        failed_steps = self._failed_steps.get(run.task, set())
+        ended_steps = self._ended_steps.get(run.task, set())
         if task is None or step in ended_steps:
             return
         runs = [
@@ -82,32 +82,34 @@ class LiveEvents:
             task, runs if all_ended else [step_run for step_run in runs if slot_of(task, step_run.id) == slot]
         )
         states = [
-            progress.state(*slot_key) for slot_key in progress.begun if not _given_up(progress.attempts(*slot_key)[-1])
+            progress.state(*slot_key)
+            for slot_key in progress.started_slots
+            if not _was_stopped_by_user(progress.attempts(*slot_key)[-1])
         ]
-        if step not in failed_steps and not FAILING.isdisjoint(states):
-            self._failed.setdefault(run.task, set()).add(step)
+        if step not in failed_steps and not FAILING_STATES.isdisjoint(states):
+            self._failed_steps.setdefault(run.task, set()).add(step)
             self._meter.step_failed()
         status = step_status(states, len(slots(task, run.step, run.iteration))) if all_ended else StepStatus.RUNNING
-        if status in _ENDED:
-            self._ended.setdefault(run.task, set()).add(step)
+        if status in _FINAL_STEP_STATUSES:
+            self._ended_steps.setdefault(run.task, set()).add(step)
             planned_ms = min(step_run.planned_ms for step_run in runs)
-            self._meter.step_ended(status, (progress.ended_ms(run.step) - planned_ms) / 1000)
+            self._meter.step_ended(status, (progress.step_ended_ms(run.step) - planned_ms) / 1000)
 
 
-def _given_up(run: Run) -> bool:
+def _was_stopped_by_user(run: Run) -> bool:
     """Return whether a cancellation or a halt ended the run, so that its step neither failed nor succeeded."""
     return run.status is RunStatus.INTERRUPTED and run.reason in (reasons.CANCELLED, reasons.HALTED)
 
 
-def _told(event: Event) -> str:
+def _format_event(event: Event) -> str:
     """Format an event as one line, with its type followed by `name=value` for each field that is not empty."""
     fields = {"node": event.node, **event.data, "by": event.data.get("by", {}).get("name", "")}
     return " ".join(
-        (event.type, *(f"{name}={_word(value)}" for name, value in fields.items() if value not in ("", [])))
+        (event.type, *(f"{name}={_format_field(value)}" for name, value in fields.items() if value not in ("", [])))
     )
 
 
-def _word(value: Any) -> str:
+def _format_field(value: Any) -> str:
     """Format a value as a single word or in quotes, so that text from a caller cannot forge a log line."""
     text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
-    return text if _SIMPLE.fullmatch(text) else repr(text)
+    return text if _NEEDS_NO_QUOTES.fullmatch(text) else repr(text)

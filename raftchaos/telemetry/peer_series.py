@@ -11,15 +11,15 @@ from raftchaos._version import VERSION
 from raftchaos.model.events import EventType
 from raftchaos.telemetry.catalogue.coordination import NODE_STATUSES
 from raftchaos.telemetry.catalogue.process import COMPONENTS
-from raftchaos.telemetry.counts import Counts
-from raftchaos.telemetry.families import Family, by_label, family, histogram, single
-from raftchaos.telemetry.source import MetricsSource, ProcessUse
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.families import Family, by_label, family, histogram, unlabeled
+from raftchaos.telemetry.source import MetricsSource, ProcessUsage
 
 HASH_DIGITS = 12
 """The number of hexadecimal digits of a hash that a float64 can hold exactly."""
 
 
-def coordination_families(source: MetricsSource, counts: Counts, now: float) -> Iterator[Family]:
+def coordination_families(source: MetricsSource, counts: PeerCounters, now: float) -> Iterator[Family]:
     """Yield the families for the nodes, the leader and this peer's lease. `now` comes from `Clock.boot()`."""
     state = source.state
     status = source.status()
@@ -33,66 +33,66 @@ def coordination_families(source: MetricsSource, counts: Counts, now: float) -> 
     for removed_node in counts.heartbeats.keys() - state.nodes.keys():
         del counts.heartbeats[removed_node]  # A removed node no longer has a series.
     yield by_label("raftchaos_node_heartbeat_total", {node.name: counts.heartbeats.get(node.name, 0) for node in nodes})
-    yield single("raftchaos_leader_term", status.term)
-    yield single("raftchaos_is_leader", status.role == "leader")
-    yield single("raftchaos_leader_changes_total", counts.events[EventType.LEADER_CHANGED])
-    yield single("raftchaos_ready", health.live and health.ready)
-    yield single("raftchaos_halted", state.halted or bool(source.local_halts()))
-    yield single("raftchaos_insecure", source.insecure)
-    yield single("raftchaos_certificate_end_seconds", source.certificate_end)
+    yield unlabeled("raftchaos_leader_term", status.term)
+    yield unlabeled("raftchaos_is_leader", status.role == "leader")
+    yield unlabeled("raftchaos_leader_changes_total", counts.events[EventType.LEADER_CHANGED])
+    yield unlabeled("raftchaos_ready", health.live and health.ready)
+    yield unlabeled("raftchaos_halted", state.halted or bool(source.local_halts()))
+    yield unlabeled("raftchaos_insecure", source.insecure)
+    yield unlabeled("raftchaos_certificate_end_seconds", source.certificate_expiry)
     lease_end = source.lease.end
-    yield single("raftchaos_lease_age_seconds", now - (lease_end - limits.LEASE) if lease_end else math.nan)
+    yield unlabeled("raftchaos_lease_age_seconds", now - (lease_end - limits.LEASE_SECONDS) if lease_end else math.nan)
 
 
-def raft_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
+def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for this peer's view of Raft."""
     status = source.status()
     log_stats = source.figures()
     voters = len(status.quorum.voters)
     reachable = len(status.quorum.reachable)
-    yield single("raftchaos_raft_quorum", status.quorum.has_quorum)
-    yield single("raftchaos_raft_quorum_margin", reachable - (voters // 2 + 1))
-    yield single("raftchaos_raft_voters", voters)
-    yield single("raftchaos_raft_voters_reachable", reachable)
-    yield single("raftchaos_raft_observers", len(status.observers))
+    yield unlabeled("raftchaos_raft_quorum", status.quorum.has_quorum)
+    yield unlabeled("raftchaos_raft_quorum_margin", reachable - (voters // 2 + 1))
+    yield unlabeled("raftchaos_raft_voters", voters)
+    yield unlabeled("raftchaos_raft_voters_reachable", reachable)
+    yield unlabeled("raftchaos_raft_observers", len(status.observers))
     yield family(
         "raftchaos_raft_link",
         [((source.name, peer), is_connected) for peer, is_connected in sorted(log_stats.links.items())],
     )
-    yield single("raftchaos_raft_log_index", status.last_index)
-    yield single("raftchaos_raft_log_entries", log_stats.entries)
-    yield single("raftchaos_raft_commit_index", status.commit_index)
-    yield single("raftchaos_raft_applied_index", status.applied_index)
-    yield single("raftchaos_raft_apply_lag_entries", log_stats.apply_lag)
-    yield by_label("raftchaos_raft_member_behind_entries", dict(sorted(source.behind().items())))
-    yield histogram("raftchaos_raft_commit_seconds", counts.commits)
-    yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshots)
-    yield histogram("raftchaos_raft_tick_late_seconds", counts.ticks)
-    yield single("raftchaos_raft_election_timeout_seconds", log_stats.election_timeout)
+    yield unlabeled("raftchaos_raft_log_index", status.last_index)
+    yield unlabeled("raftchaos_raft_log_entries", log_stats.entries)
+    yield unlabeled("raftchaos_raft_commit_index", status.commit_index)
+    yield unlabeled("raftchaos_raft_applied_index", status.applied_index)
+    yield unlabeled("raftchaos_raft_apply_lag_entries", log_stats.apply_lag)
+    yield by_label("raftchaos_raft_member_behind_entries", dict(sorted(source.replication_lag().items())))
+    yield histogram("raftchaos_raft_commit_seconds", counts.commit_durations)
+    yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshot_durations)
+    yield histogram("raftchaos_raft_tick_late_seconds", counts.tick_delays)
+    yield unlabeled("raftchaos_raft_election_timeout_seconds", log_stats.election_timeout)
     index, digest = source.checkpoint
-    yield single("raftchaos_raft_state_hash_index", index)
-    yield single("raftchaos_raft_state_hash", int(digest[:HASH_DIGITS] or "0", 16))
+    yield unlabeled("raftchaos_raft_state_hash_index", index)
+    yield unlabeled("raftchaos_raft_state_hash", int(digest[:HASH_DIGITS] or "0", 16))
 
 
-def reporting_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
+def reporting_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for notifications and for lost lines of the audit trail."""
     state = source.state
     yield family("raftchaos_notice_attempts_total", counts.notice_attempts.items())
-    yield single("raftchaos_notices_waiting", len(state.notices))
-    yield single("raftchaos_notices_dropped_total", state.notices_dropped)
-    yield single("raftchaos_audit_lost_total", counts.audit_lost)
+    yield unlabeled("raftchaos_notices_waiting", len(state.notices))
+    yield unlabeled("raftchaos_notices_dropped_total", state.notices_dropped)
+    yield unlabeled("raftchaos_audit_lost_total", counts.audit_lost)
 
 
-def process_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
+def process_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for this peer's processes. A process that is down reports zeros."""
     running = source.processes()
-    usages = {name: running.get(name) or ProcessUse(0.0, 0, 0, 0.0) for name in COMPONENTS}
+    usages = {name: running.get(name) or ProcessUsage(0.0, 0, 0, 0.0) for name in COMPONENTS}
     yield by_label("raftchaos_process_cpu_seconds_total", {name: usage.cpu_seconds for name, usage in usages.items()})
     yield by_label(
         "raftchaos_process_resident_memory_bytes", {name: usage.resident_bytes for name, usage in usages.items()}
     )
     yield by_label("raftchaos_process_open_fds", {name: usage.open_fds for name, usage in usages.items()})
-    yield by_label("raftchaos_process_start_time_seconds", {name: usage.started for name, usage in usages.items()})
+    yield by_label("raftchaos_process_start_time_seconds", {name: usage.started_at for name, usage in usages.items()})
     yield by_label("raftchaos_process_restarts_total", source.restarts())
-    yield histogram("raftchaos_event_loop_late_seconds", counts.late)
+    yield histogram("raftchaos_event_loop_late_seconds", counts.loop_delays)
     yield family("raftchaos_build_info", [((source.name, VERSION, platform.python_version()), 1.0)])

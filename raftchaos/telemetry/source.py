@@ -7,22 +7,22 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import Lease, LogFigures, ReplicaStatus
-from raftchaos.core.measures.traffic import Traffic
-from raftchaos.core.service_records import FaultLook, Health
+from raftchaos.core.interfaces import Lease, ReplicaMetrics, ReplicaStatus
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.service_records import DriftReport, PeerHealth
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.faults import ActiveFault
 
 
 @dataclass(frozen=True, slots=True)
-class ProcessUse:
+class ProcessUsage:
     """The current resource usage of a process."""
 
     cpu_seconds: float
     resident_bytes: int
     open_fds: int
-    started: float
+    started_at: float
     """The start time of the process, in seconds since the epoch."""
 
 
@@ -36,7 +36,7 @@ class MetricsSource(Protocol):
     def insecure(self) -> bool: ...
 
     @property
-    def certificate_end(self) -> float: ...
+    def certificate_expiry(self) -> float: ...
 
     @property
     def state(self) -> ClusterState: ...
@@ -55,28 +55,28 @@ class MetricsSource(Protocol):
         ...
 
     @property
-    def traffic(self) -> Traffic:
+    def traffic(self) -> TrafficTotals:
         """The traffic that the data plane has relayed."""
         ...
 
     @property
-    def fault_look(self) -> FaultLook: ...
+    def fault_look(self) -> DriftReport: ...
 
     def health_score(self) -> HealthScore | None: ...
 
     def status(self) -> ReplicaStatus: ...
 
-    def figures(self) -> LogFigures: ...
+    def figures(self) -> ReplicaMetrics: ...
 
-    def behind(self) -> Mapping[str, int]: ...
+    def replication_lag(self) -> Mapping[str, int]: ...
 
-    def health(self) -> Health: ...
+    def health(self) -> PeerHealth: ...
 
     def active_faults(self) -> Sequence[ActiveFault]: ...
 
     def local_halts(self) -> Sequence[HaltRecord]: ...
 
-    def processes(self) -> Mapping[str, ProcessUse | None]:
+    def processes(self) -> Mapping[str, ProcessUsage | None]:
         """Return the resource usage of each process by component, or None for one that is down."""
         ...
 

@@ -11,23 +11,23 @@ from dataclasses import dataclass
 from itertools import islice
 
 from raftchaos import limits
-from raftchaos.core.counting import counted, nodes_of
-from raftchaos.core.history import load
-from raftchaos.core.planning.estimate import Overview, current_step, overview
+from raftchaos.core.counting import nodes_of, runs_in_blast_radius
+from raftchaos.core.history import decode_summary
+from raftchaos.core.planning.estimate import ProgressEstimate, current_step, estimate_progress
 from raftchaos.core.state import ClusterState
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.telemetry.catalogue.metric import OTHER
 from raftchaos.telemetry.catalogue.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
-from raftchaos.telemetry.counts import Counts
-from raftchaos.telemetry.families import Family, Sample, by_label, family, histograms, single
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.families import Family, Sample, by_label, family, histograms, unlabeled
 
-MOVING = frozenset({TaskStatus.RUNNING, TaskStatus.PAUSED, TaskStatus.REVERTING, TaskStatus.RECOVERING})
+ACTIVE_STATUSES = frozenset({TaskStatus.RUNNING, TaskStatus.PAUSED, TaskStatus.REVERTING, TaskStatus.RECOVERING})
 
 
 @dataclass(frozen=True, slots=True)
-class _Ended:
+class _FinishedTaskStats:
     """The values that the metrics need from the summary of a finished task."""
 
     data: bytes
@@ -40,56 +40,56 @@ class TaskSeries:
     """A builder of the task families, which caches the decoded summaries of finished tasks between scrapes."""
 
     def __init__(self) -> None:
-        self._ended: dict[str, _Ended] = {}
+        self._finished_stats: dict[str, _FinishedTaskStats] = {}
 
-    def families(self, state: ClusterState, now_ms: int, counts: Counts) -> Iterator[Family]:
+    def families(self, state: ClusterState, now_ms: int, counts: PeerCounters) -> Iterator[Family]:
         """Yield all families about tasks."""
-        finished = self._decoded(state)
-        newest_finished = dict(islice(reversed(finished.items()), limits.TASK_SERIES))
-        active_tasks = _moving(state)
-        runs = _runs_of(state, active_tasks)
-        yield by_label("raftchaos_tasks", _by_status(state, finished))
-        yield family("raftchaos_task_status", _statuses(active_tasks, newest_finished))
-        modes = Counter(str(task.orchestration.mode) for task in state.tasks.values() if task.status in MOVING)
+        finished = self._refresh_finished_stats(state)
+        newest_finished = dict(islice(reversed(finished.items()), limits.MAX_TASK_SERIES))
+        active_tasks = _newest_active_tasks(state)
+        runs = _runs_by_task(state, active_tasks)
+        yield by_label("raftchaos_tasks", _count_by_status(state, finished))
+        yield family("raftchaos_task_status", _status_samples(active_tasks, newest_finished))
+        modes = Counter(str(task.orchestration.mode) for task in state.tasks.values() if task.status in ACTIVE_STATUSES)
         yield by_label("raftchaos_running_tasks", {mode: modes[mode] for mode in MODES})
-        yield family("raftchaos_task_completed_total", _completed(state))
+        yield family("raftchaos_task_completed_total", _completed_samples(state))
         yield histograms(
-            "raftchaos_task_duration_seconds", {(mode,): buckets for mode, buckets in counts.tasks.items()}
+            "raftchaos_task_duration_seconds", {(mode,): buckets for mode, buckets in counts.task_durations.items()}
         )
-        yield from _orchestrations(active_tasks, runs, newest_finished, now_ms)
+        yield from _progress_families(active_tasks, runs, newest_finished, now_ms)
         yield histograms(
-            "raftchaos_step_duration_seconds", {(name,): buckets for name, buckets in counts.steps.items()}
+            "raftchaos_step_duration_seconds", {(name,): buckets for name, buckets in counts.step_durations.items()}
         )
-        yield single("raftchaos_failed_steps_total", counts.failed_steps)
-        yield single("raftchaos_blast_radius_nodes", len(nodes_of(counted(state))))
+        yield unlabeled("raftchaos_failed_steps_total", counts.failed_steps)
+        yield unlabeled("raftchaos_blast_radius_nodes", len(nodes_of(runs_in_blast_radius(state))))
         node_limits = [task.max_nodes for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
-        yield single("raftchaos_blast_radius_limit_nodes", min([len(state.nodes), *node_limits]))
+        yield unlabeled("raftchaos_blast_radius_limit_nodes", min([len(state.nodes), *node_limits]))
 
-    def _decoded(self, state: ClusterState) -> dict[str, _Ended]:
+    def _refresh_finished_stats(self, state: ClusterState) -> dict[str, _FinishedTaskStats]:
         """Return the stats of all finished tasks, oldest first. Only new or changed summaries are decoded."""
-        cache = self._ended
-        self._ended = {}
+        cache = self._finished_stats
+        self._finished_stats = {}
         for task, data in state.finished.items():
             stats = cache.get(task)
             if stats is None or stats.data is not data:
-                stats = _read(data)
-            self._ended[task] = stats
-        return self._ended
+                stats = _decode_stats(data)
+            self._finished_stats[task] = stats
+        return self._finished_stats
 
 
-def _read(data: bytes) -> _Ended:
-    task = load(data)
+def _decode_stats(data: bytes) -> _FinishedTaskStats:
+    task = decode_summary(data)
     seconds = max(0, task.ended_ms - task.started_ms) / 1000 if task.started_ms else 0.0
-    return _Ended(data, str(task.status), seconds)
+    return _FinishedTaskStats(data, str(task.status), seconds)
 
 
-def _moving(state: ClusterState) -> list[Task]:
+def _newest_active_tasks(state: ClusterState) -> list[Task]:
     """Return the newest tasks that are running, paused, reverting or recovering."""
-    active_tasks = [task for task in state.tasks.values() if task.status in MOVING]
-    return sorted(active_tasks, key=lambda task: (task.submitted_ms, task.id))[-limits.TASK_SERIES :]
+    active_tasks = [task for task in state.tasks.values() if task.status in ACTIVE_STATUSES]
+    return sorted(active_tasks, key=lambda task: (task.submitted_ms, task.id))[-limits.MAX_TASK_SERIES :]
 
 
-def _runs_of(state: ClusterState, tasks: list[Task]) -> dict[str, list[Run]]:
+def _runs_by_task(state: ClusterState, tasks: list[Task]) -> dict[str, list[Run]]:
     runs: dict[str, list[Run]] = {task.id: [] for task in tasks}
     for run in state.runs.values():
         if run.id.task in runs:
@@ -97,13 +97,13 @@ def _runs_of(state: ClusterState, tasks: list[Task]) -> dict[str, list[Run]]:
     return runs
 
 
-def _by_status(state: ClusterState, finished: dict[str, _Ended]) -> dict[str, float]:
+def _count_by_status(state: ClusterState, finished: dict[str, _FinishedTaskStats]) -> dict[str, float]:
     counts = Counter(str(task.status) for task in state.tasks.values())
     counts.update(stats.status for stats in finished.values())
     return {status: counts[status] for status in TASK_STATUSES}
 
 
-def _statuses(active_tasks: list[Task], newest_finished: dict[str, _Ended]) -> list[Sample]:
+def _status_samples(active_tasks: list[Task], newest_finished: dict[str, _FinishedTaskStats]) -> list[Sample]:
     statuses = {task.id: str(task.status) for task in active_tasks} | {
         task: stats.status for task, stats in newest_finished.items()
     }
@@ -112,14 +112,16 @@ def _statuses(active_tasks: list[Task], newest_finished: dict[str, _Ended]) -> l
     ]
 
 
-def _orchestrations(
-    active_tasks: list[Task], runs: dict[str, list[Run]], newest_finished: dict[str, _Ended], now_ms: int
+def _progress_families(
+    active_tasks: list[Task], runs: dict[str, list[Run]], newest_finished: dict[str, _FinishedTaskStats], now_ms: int
 ) -> Iterator[Family]:
-    overviews: dict[str, Overview] = {task.id: overview(task, runs[task.id], now_ms) for task in active_tasks}
+    overviews: dict[str, ProgressEstimate] = {
+        task.id: estimate_progress(task, runs[task.id], now_ms) for task in active_tasks
+    }
     step_counts = {task.id: Counter(map(str, overviews[task.id].steps)) for task in active_tasks}
     elapsed = {task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in active_tasks}
     yield by_label(
-        "raftchaos_orchestration_progress", {task: task_overview.share for task, task_overview in overviews.items()}
+        "raftchaos_orchestration_progress", {task: task_overview.fraction for task, task_overview in overviews.items()}
     )
     current_steps = {task.id: current_step(task, runs[task.id]) for task in active_tasks}
     yield by_label("raftchaos_orchestration_step", current_steps)
@@ -133,7 +135,7 @@ def _orchestrations(
     )
 
 
-def _completed(state: ClusterState) -> list[Sample]:
+def _completed_samples(state: ClusterState) -> list[Sample]:
     counts = {(result, mode): 0 for result in RESULTS for mode in MODES}
     for key, count in state.completed.items():
         result, _, mode = key.partition("/")

@@ -16,20 +16,20 @@ from pathlib import Path
 
 from raftchaos.client import Client
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.statuses import FINAL
+from raftchaos.model.statuses import FINAL_TASK_STATUSES
 from raftchaos.subprocesses.launch import PeerProcess
-from raftchaos.testing.shared_peer import NODE, Member
+from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 
 class Keeper:
     """The owner of the shared peer, which keeps it running until the last test process disconnects."""
 
     def __init__(self, folder: Path) -> None:
-        self._peer = PeerProcess(NODE, Path(tempfile.mkdtemp(prefix="peer-", dir=folder)))
+        self._peer = PeerProcess(NODE_NAME, Path(tempfile.mkdtemp(prefix="peer-", dir=folder)))
         self._ready = asyncio.Event()
-        self._over = asyncio.Event()
-        self._joined = 0
-        self._present: set[asyncio.StreamWriter] = set()
+        self._stopping = asyncio.Event()
+        self._join_count = 0
+        self._connections: set[asyncio.StreamWriter] = set()
 
     async def run(self, listener: socket.socket) -> None:
         """Run the peer until the last test process leaves or SIGTERM arrives.
@@ -37,37 +37,37 @@ class Keeper:
         Raises:
             HostEnvironmentError: The peer does not start.
         """
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._over.set)
-        server = await asyncio.start_unix_server(self._attend, sock=listener)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._stopping.set)
+        server = await asyncio.start_unix_server(self._serve_member, sock=listener)
         try:
             await self._peer.start()
             await self._peer.wait_ready()
             self._ready.set()
-            await self._over.wait()
+            await self._stopping.wait()
             server.close()  # A process that arrives later starts a new keeper.
         finally:
             await self._peer.stop()
 
-    async def _attend(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_member(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Send a test process the peer's address and its number, and clean up after it disconnects."""
-        self._joined += 1
-        self._present.add(writer)
-        member = Member(self._peer.listen, self._joined)
+        self._join_count += 1
+        self._connections.add(writer)
+        member = Member(self._peer.listen, self._join_count)
         await self._ready.wait()
-        if self._over.is_set():
+        if self._stopping.is_set():
             writer.close()
             return
         with suppress(ConnectionError):
             writer.write(f"{member.peer} {member.number}".encode())
             await reader.read()
-        if len(self._present) == 1:
-            self._over.set()  # The connection stays open until the keeper exits, after the peer has stopped.
+        if len(self._connections) == 1:
+            self._stopping.set()  # The connection stays open until the keeper exits, after the peer has stopped.
             return
-        self._present.remove(writer)
+        self._connections.remove(writer)
         writer.close()
-        await self._clean(member)
+        await self._cancel_leftover_tasks(member)
 
-    async def _clean(self, member: Member) -> None:
+    async def _cancel_leftover_tasks(self, member: Member) -> None:
         """Cancel the unfinished tasks of a test process, retrying until none remains.
 
         The faults of a killed process would otherwise stay active for up to an hour.
@@ -77,7 +77,9 @@ class Keeper:
                 try:
                     tasks = (await client.tasks()).tasks
                     leftover_ids = [
-                        task.id for task in tasks if task.id.startswith(member.prefix) and task.status not in FINAL
+                        task.id
+                        for task in tasks
+                        if task.id.startswith(member.task_id_prefix) and task.status not in FINAL_TASK_STATUSES
                     ]
                     if not leftover_ids:
                         return

@@ -14,7 +14,7 @@ from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFa
 from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
-    from raftchaos.testing.exploring import Kind, WeakSpots
+    from raftchaos.testing.exploring import ProxyFaultFactory, WeakSpots
 
 __all__ = ["Chaos", "Fault", "Proxy", "UntouchedFault"]
 
@@ -43,14 +43,14 @@ class Chaos(FaultInjector):
             UsageError: An argument is invalid.
         """
         unique_name = f"{name}-{self._member.number}-{next(self._proxy_numbers)}"
-        view = self.ask(lambda client: client.add_proxy(unique_name, listen, upstream, **files))
+        view = self.call_api(lambda client: client.add_proxy(unique_name, listen, upstream, **files))
         proxy = Proxy(self, unique_name, view.listen, name)
         self._open_proxies.append(proxy)
         try:
             yield proxy
         finally:
             self._open_proxies.remove(proxy)
-            self.ask(lambda client: client.remove_proxy(unique_name))
+            self.call_api(lambda client: client.remove_proxy(unique_name))
 
     def explore(
         self,
@@ -58,7 +58,7 @@ class Chaos(FaultInjector):
         *,
         at_once: int = 2,
         proxies: Iterable[Proxy] | None = None,
-        faults: Mapping[str, Kind] | None = None,
+        faults: Mapping[str, ProxyFaultFactory] | None = None,
         known: Iterable[Iterable[str]] = (),
         recover_within_seconds: float = 10.0,
     ) -> WeakSpots:

@@ -21,49 +21,49 @@ from raftchaos.model.problem_text import format_choices
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFault
 
-Kind = Callable[[Proxy], AbstractContextManager[Fault] | None]
+ProxyFaultFactory = Callable[[Proxy], AbstractContextManager[Fault] | None]
 """A function that returns a fault for a proxy, or None if the proxy should not get this fault."""
-Names = tuple[str, ...]
+FaultNames = tuple[str, ...]
 """A set of faults, each named PROXY.FAULT, in the order of the proxies."""
 
-_REPEATS: Final = 3
+_REPETITIONS: Final = 3
 """The number of calls that establish the baseline, and of rounds that confirm a weak spot against its subsets."""
-_SLOW_MS: Final = 3000
-_PAUSE: Final = 0.05
-_SAID: Final = 200
+_SLOW_LATENCY_MS: Final = 3000
+_RECOVERY_POLL_SECONDS: Final = 0.05
+_MAX_ERROR_CHARACTERS: Final = 200
 
 
 class ExplorationFailed(AssertionError):
     """The function cannot be explored: it fails without faults, is flaky, does not recover, or uses no proxy."""
 
 
-class WeakSpots(list[Names]):
+class WeakSpots(list[FaultNames]):
     """The minimal sets of faults under which a function fails, smallest first."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.errors: dict[Names, BaseException] = {}
+        self.errors: dict[FaultNames, BaseException] = {}
         """The exception that the function raised under each weak spot."""
-        self.held: list[Names] = []
+        self.held: list[FaultNames] = []
         """The sets of faults under which the function passed."""
 
     def lines(self) -> list[str]:
         """Return one line per weak spot, with its error."""
-        return [f"{_name(faults)}: {_said(error)}" for faults, error in self.errors.items()]
+        return [f"{_format_fault_set(faults)}: {_format_error(error)}" for faults, error in self.errors.items()]
 
     def __repr__(self) -> str:
         if not self:
             return f"<no weak spot, {len(self.held)} held>"
         noun = "weak spots" if len(self) > 1 else "weak spot"
-        return f"<{len(self)} {noun}: {'; '.join(map(_name, self))}>"
+        return f"<{len(self)} {noun}: {'; '.join(map(_format_fault_set, self))}>"
 
 
-class _Call(NamedTuple):
+class _CallOutcome(NamedTuple):
     """The outcome of one call of the function: its error, if any, and the proxies that it used."""
 
     error: BaseException | None
     reached: frozenset[Proxy]
-    untouched: Names = ()
+    untouched: FaultNames = ()
     """The faults that were active but affected nothing."""
 
 
@@ -75,25 +75,25 @@ class Explorer:
         injector: FaultInjector,
         call: Callable[[], object],
         proxies: Sequence[Proxy],
-        factories: Mapping[str, Kind] | None,
+        factories: Mapping[str, ProxyFaultFactory] | None,
         recover_within_seconds: float,
     ) -> None:
-        self._reset: set[Proxy] = set()
+        self._reset_proxies: set[Proxy] = set()
         """The proxies whose requests cannot be answered with an HTTP status, so that `down` resets connections."""
         self._injector = injector
         self._call = call
-        self._patience = recover_within_seconds
-        factories = {"down": self._down, "slow": _slow} if factories is None else factories
+        self._recovery_timeout = recover_within_seconds
+        factories = {"down": self._down_fault, "slow": _slow_fault} if factories is None else factories
         labels = [proxy.label for proxy in proxies]
-        self._proxies = {proxy: proxy.label if labels.count(proxy.label) == 1 else proxy.name for proxy in proxies}
+        self._proxy_labels = {proxy: proxy.label if labels.count(proxy.label) == 1 else proxy.name for proxy in proxies}
         self._faults = {
             f"{label}.{name}": (proxy, factory)
-            for proxy, label in self._proxies.items()
+            for proxy, label in self._proxy_labels.items()
             for name, factory in factories.items()
             if factory(proxy) is not None  # A fault is only injected when its context is entered.
         }
-        self._usual: frozenset[Proxy] = frozenset()
-        self._found = WeakSpots()
+        self._baseline_proxies: frozenset[Proxy] = frozenset()
+        self._weak_spots = WeakSpots()
 
     def search(self, at_once: int, known: Iterable[Iterable[str]]) -> WeakSpots:
         """Try the sets of up to `at_once` faults, and return the weak spots.
@@ -102,9 +102,9 @@ class Explorer:
             ExplorationFailed: The function cannot be explored.
             ValueError: `known` names a fault that does not exist.
         """
-        accepted = {self._set_of(names) for names in known}
+        accepted = {self._parse_fault_set(names) for names in known}
         # The sets under which the function passes, each with the proxies that it then reaches.
-        passing: dict[Names, frozenset[Proxy]] = {(): self._without_faults()}
+        passing: dict[FaultNames, frozenset[Proxy]] = {(): self._measure_baseline()}
         for size in range(1, at_once + 1):
             for faults in combinations(self._faults, size):
                 # For each proxy of the set, the subset that leaves this proxy alone.
@@ -115,76 +115,86 @@ class Explorer:
                 equivalent = next((subset for proxy, subset in subsets.items() if proxy not in passing[subset]), None)
                 if equivalent is not None:
                     passing[faults] = passing[equivalent]
-                elif (proxies := self._try(faults)) is not None:
+                elif (proxies := self._test_fault_set(faults)) is not None:
                     passing[faults] = proxies
-        return self._found
+        return self._weak_spots
 
-    def _set_of(self, names: Iterable[str]) -> Names:
+    def _parse_fault_set(self, names: Iterable[str]) -> FaultNames:
         fault_names = [names] if isinstance(names, str) else list(names)
         for name in fault_names:
             if name not in self._faults:
                 raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
         return tuple(name for name in self._faults if name in fault_names)
 
-    def _without_faults(self) -> frozenset[Proxy]:
+    def _measure_baseline(self) -> frozenset[Proxy]:
         """Call the function without faults, and return every proxy that it reaches.
 
         The first call may reach more proxies than later calls, which can be served from a cache.
         """
         reached_per_call: list[frozenset[Proxy]] = []
-        for number in range(1, _REPEATS + 1):
-            call = self._under(())
+        for number in range(1, _REPETITIONS + 1):
+            call = self._call_under(())
             if call.error is not None:
                 problem = (
                     "fails without any fault" if number == 1 else f"is flaky: call {number} failed without any fault"
                 )
-                raise self._failure(f"the function {problem}: {_said(call.error)}; fix that first") from call.error
+                raise self._exploration_error(
+                    f"the function {problem}: {_format_error(call.error)}; fix that first"
+                ) from call.error
             reached_per_call.append(call.reached)
-        self._usual = frozenset.intersection(*reached_per_call)
+        self._baseline_proxies = frozenset.intersection(*reached_per_call)
         reached = frozenset.union(*reached_per_call)
         if reached.isdisjoint(proxy for proxy, _ in self._faults.values()):
-            proxies = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxies.items())
-            raise self._failure(
+            proxies = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxy_labels.items())
+            raise self._exploration_error(
                 f"the function reached no proxy that has a fault to try, of: {proxies or 'none is open'}; "
                 "let your program connect to the address of a proxy"
             )
         return reached
 
-    def _try(self, faults: Names) -> frozenset[Proxy] | None:
+    def _test_fault_set(self, faults: FaultNames) -> frozenset[Proxy] | None:
         """Return the proxies that the function reaches under `faults`, or record a weak spot and return None."""
-        outcome = self._under(faults)
+        outcome = self._call_under(faults)
         # The counters do not distinguish HTTP/2 (such as gRPC) from HTTP/1.1, and only HTTP/1.1 can get an error
         # status. If `down` missed a proxy that was reached, retry with a reset.
         untouched_faults = (self._faults[name] for name in outcome.untouched)
-        missed = {proxy for proxy, factory in untouched_faults if factory == self._down and proxy in outcome.reached}
-        if non_http_proxies := missed - self._reset:
-            self._reset |= non_http_proxies
-            return self._try(faults)
+        missed = {
+            proxy for proxy, factory in untouched_faults if factory == self._down_fault and proxy in outcome.reached
+        }
+        if non_http_proxies := missed - self._reset_proxies:
+            self._reset_proxies |= non_http_proxies
+            return self._test_fault_set(faults)
         if outcome.error is None:
             if outcome.untouched:
-                message = f"{_name(outcome.untouched)} touched nothing, so {_name(faults)} was not tried"
+                message = (
+                    f"{_format_fault_set(outcome.untouched)} touched nothing, "
+                    f"so {_format_fault_set(faults)} was not tried"
+                )
                 explanation = "a cache may have answered, or the fault is for a different protocol"
                 warnings.warn(f"{message}: {explanation}", UntouchedFault, stacklevel=4)
             else:
-                self._found.held.append(faults)
+                self._weak_spots.held.append(faults)
             return outcome.reached
         # Confirm that the whole set fails every time, and that each subset with one fault less passes.
-        for _ in range(_REPEATS):
+        for _ in range(_REPETITIONS):
             for fault_set in (faults, *(_without(faults, name) for name in faults)):
-                error = self._under(fault_set).error
+                error = self._call_under(fault_set).error
                 if (error is None) is (fault_set == faults):
                     contradiction = (
-                        "passed under the same" if error is None else f"failed under {_name(fault_set)}, which had held"
+                        "passed under the same"
+                        if error is None
+                        else f"failed under {_format_fault_set(fault_set)}, which had held"
                     )
-                    raise self._failure(
-                        f"the function is flaky: it failed under {_name(faults)} ({_said(outcome.error)}), "
+                    raise self._exploration_error(
+                        "the function is flaky: "
+                        f"it failed under {_format_fault_set(faults)} ({_format_error(outcome.error)}), "
                         f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
                     ) from error or outcome.error
-        self._found.append(faults)
-        self._found.errors[faults] = outcome.error
+        self._weak_spots.append(faults)
+        self._weak_spots.errors[faults] = outcome.error
         return None
 
-    def _under(self, faults: Names) -> _Call:
+    def _call_under(self, faults: FaultNames) -> _CallOutcome:
         """Call the function once under `faults`. Then revert them and wait until the function has recovered."""
         active: dict[str, Fault] = {}
         with ExitStack() as stack:
@@ -194,38 +204,41 @@ class Explorer:
                 assert fault_context is not None, "it had a fault for this proxy before"
                 active[name] = stack.enter_context(fault_context)
                 active[name].may_be_untouched = True
-            usage_before = self._counts(_usage)
-            error = self._error()
-            reached = frozenset(proxy for proxy, count in self._counts(_usage).items() if count != usage_before[proxy])
+            usage_before = self._read_counters(_usage_counter)
+            error = self._call_and_catch()
+            reached = frozenset(
+                proxy for proxy, count in self._read_counters(_usage_counter).items() if count != usage_before[proxy]
+            )
         if faults:
-            self._recover(faults)
-        return _Call(error, reached, tuple(name for name, fault in active.items() if not fault.touched))
+            self._wait_for_recovery(faults)
+        return _CallOutcome(error, reached, tuple(name for name, fault in active.items() if not fault.touched))
 
-    def _recover(self, faults: Names) -> None:
+    def _wait_for_recovery(self, faults: FaultNames) -> None:
         """Call the function until it passes again and has used all its baseline proxies.
 
         This keeps a dead pooled connection or an open circuit breaker from being blamed on the next set of faults.
         """
-        deadline = time.monotonic() + self._patience
-        missing = self._usual
+        deadline = time.monotonic() + self._recovery_timeout
+        missing = self._baseline_proxies
         calls = 0
         while True:
-            call = self._under(())
+            call = self._call_under(())
             missing = missing - call.reached
             calls += 1
             if call.error is None and not missing:
                 return
-            if time.monotonic() >= deadline and calls >= _REPEATS:
-                unused = ", ".join(label for proxy, label in self._proxies.items() if proxy in missing)
-                symptom = f"fails ({_said(call.error)})" if call.error else f"does not use {unused}"
-                raise self._failure(
-                    f"the function has not recovered {self._patience:g} s after {_name(faults)} was reverted: "
+            if time.monotonic() >= deadline and calls >= _REPETITIONS:
+                unused = ", ".join(label for proxy, label in self._proxy_labels.items() if proxy in missing)
+                symptom = f"fails ({_format_error(call.error)})" if call.error else f"does not use {unused}"
+                raise self._exploration_error(
+                    f"the function has not recovered {self._recovery_timeout:g} s after {_format_fault_set(faults)} "
+                    "was reverted: "
                     f"it still {symptom}; "
                     "let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
                 ) from call.error
-            time.sleep(_PAUSE)
+            time.sleep(_RECOVERY_POLL_SECONDS)
 
-    def _error(self) -> BaseException | None:
+    def _call_and_catch(self) -> BaseException | None:
         try:
             result = self._call()
         except (pytest.exit.Exception, pytest.xfail.Exception):
@@ -237,42 +250,44 @@ class Explorer:
             raise TypeError("found an async function, expected one that blocks: pass `lambda: asyncio.run(call())`")
         return AssertionError("it returned False") if result is False else None
 
-    def _counts(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:
+    def _read_counters(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:
         """Return the sum of a counter for each proxy, including the proxies of its cluster."""
-        views = self._injector.ask(lambda client: client.proxies())
+        views = self._injector.call_api(lambda client: client.proxies())
         return {
             proxy: sum(counter(view.stats) for view in views if view.stats and proxy.name in (view.name, view.part_of))
-            for proxy in self._proxies
+            for proxy in self._proxy_labels
         }
 
-    def _down(self, proxy: Proxy) -> AbstractContextManager[Fault]:
+    def _down_fault(self, proxy: Proxy) -> AbstractContextManager[Fault]:
         """Return a 503 fault for a proxy that has seen HTTP requests, or else a connection reset.
 
         A proxy only gets a fault after a call has reached it, so its protocol is known by then.
         """
-        speaks_http = proxy not in self._reset and self._counts(lambda stats: stats.requests)[proxy]
+        speaks_http = proxy not in self._reset_proxies and self._read_counters(lambda stats: stats.requests)[proxy]
         return proxy.http_error(status_code=503) if speaks_http else proxy.reset_peer()
 
-    def _failure(self, message: str) -> ExplorationFailed:
-        return ExplorationFailed("\n".join([message, *(f"found before: {line}" for line in self._found.lines())]))
+    def _exploration_error(self, message: str) -> ExplorationFailed:
+        return ExplorationFailed("\n".join([message, *(f"found before: {line}" for line in self._weak_spots.lines())]))
 
 
-def _slow(proxy: Proxy) -> AbstractContextManager[Fault]:
-    return proxy.latency(latency_ms=_SLOW_MS)
+def _slow_fault(proxy: Proxy) -> AbstractContextManager[Fault]:
+    return proxy.latency(latency_ms=_SLOW_LATENCY_MS)
 
 
-def _without(faults: Names, fault: str) -> Names:
+def _without(faults: FaultNames, fault: str) -> FaultNames:
     return tuple(other for other in faults if other != fault)
 
 
-def _name(faults: Names) -> str:
+def _format_fault_set(faults: FaultNames) -> str:
     return " + ".join(faults) or "no fault"
 
 
-def _said(error: BaseException) -> str:
-    return f"{type(error).__name__}: {next(iter(str(error).splitlines()), '')}"[:_SAID].removesuffix(": ")
+def _format_error(error: BaseException) -> str:
+    return f"{type(error).__name__}: {next(iter(str(error).splitlines()), '')}"[:_MAX_ERROR_CHARACTERS].removesuffix(
+        ": "
+    )
 
 
-def _usage(stats: ProxyStatistics) -> int:
+def _usage_counter(stats: ProxyStatistics) -> int:
     """Return a number that grows when a client uses a proxy, whether on a new connection or a pooled one."""
     return stats.connections + stats.bytes_up

@@ -21,12 +21,12 @@ import msgspec
 from raftchaos.address import parse_address
 from raftchaos.client import Client
 from raftchaos.errors import InjectionFailed, RaftchaosError
-from raftchaos.model.described import untouchable
-from raftchaos.model.problems import nearest
-from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
-from raftchaos.model.runs import TOUCHED
-from raftchaos.model.statuses import FINAL
-from raftchaos.testing.shared_peer import NODE, Member
+from raftchaos.model.described import describe_unreadable_connections
+from raftchaos.model.problems import closest_match
+from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
+from raftchaos.model.runs import TOUCHED_COUNTER
+from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 if TYPE_CHECKING:
     from raftchaos.model.api.tasks import TaskView
@@ -72,27 +72,27 @@ class FaultInjector:
             Refused: This machine lacks a capability that the fault needs.
             InjectionFailed: The fault could not be injected, or did not stay active until the end of the block.
         """
-        fault = Fault(self, type_, f"{self._member.prefix}{type_}-{os.urandom(4).hex()}")
+        fault = Fault(self, type_, f"{self._member.task_id_prefix}{type_}-{os.urandom(4).hex()}")
         document = _fault_experiment(type_, parameters or {})
         try:
-            self.ask(lambda client: _inject(client, document, fault.task))
+            self.call_api(lambda client: _inject(client, document, fault.task))
         except BaseException:  # A test timeout can interrupt the call when the fault is already active.
             with suppress(RaftchaosError, TimeoutError):
-                self.ask(lambda client: _revert(client, fault.task))
+                self.call_api(lambda client: _revert(client, fault.task))
             raise
         try:
             yield fault
         finally:
-            fault.end(self.ask(lambda client: _revert(client, fault.task)))
+            fault.record_end(self.call_api(lambda client: _revert(client, fault.task)))
         if not (fault.touched or fault.may_be_untouched):
             hint = ""
-            if fault.unread:
-                hint = f": it {fault.unread}"
+            if fault.unaffected_connections:
+                hint = f": it {fault.unaffected_connections}"
             elif type_ in PROXY_FAULTS:
                 hint = ": does your program connect to the address of the proxy?"
             warnings.warn(f"the fault {type_} touched nothing{hint}", UntouchedFault, stacklevel=3)
 
-    def ask(self, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    def call_api(self, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         """Run `request` with a client of the peer, and return its result.
 
         The request runs in its own thread, because the calling thread may already have a running event loop.
@@ -128,14 +128,14 @@ class Proxy:
 
     def __getattr__(self, type_: str) -> Callable[..., AbstractContextManager[Fault]]:
         if type_ not in PROXY_FAULTS:
-            suggestion = nearest(type_, PROXY_FAULTS)
+            suggestion = closest_match(type_, PROXY_FAULTS)
             hint = f"; did you mean {suggestion}?" if suggestion else ""
             raise AttributeError(f"there is no fault {type_!r} for proxies{hint}", name=type_, obj=self)
-        declaration = declared(type_)
+        declaration = proxy_fault_type(type_)
 
         def fault(**parameters: Any) -> AbstractContextManager[Fault]:
             for name in parameters.keys() - set(declaration.parameters.__struct_fields__):
-                suggestion = nearest(name, declaration.parameters.__struct_fields__)
+                suggestion = closest_match(name, declaration.parameters.__struct_fields__)
                 raise TypeError(
                     f"{type_} has no parameter {name!r}" + (f"; did you mean {suggestion}?" if suggestion else "")
                 )
@@ -165,7 +165,7 @@ class Fault:
         self._injector = injector
         self._touched: int | None = None
 
-    unread = ""
+    unaffected_connections = ""
     """A description of connections that the fault could not affect, such as encrypted ones. It is set at the end."""
     may_be_untouched = False
     """Whether to suppress the `UntouchedFault` warning."""
@@ -175,18 +175,20 @@ class Fault:
         """The number of connections, requests, processes or other targets that the fault has affected so far."""
         if self._touched is not None:
             return self._touched
-        active_faults = self._injector.ask(lambda client: client.active_faults())
-        return sum(fault.effect.get(TOUCHED, 0) for fault in active_faults if fault.run.startswith(f"{self.task}/"))
+        active_faults = self._injector.call_api(lambda client: client.active_faults())
+        return sum(
+            fault.effect.get(TOUCHED_COUNTER, 0) for fault in active_faults if fault.run.startswith(f"{self.task}/")
+        )
 
-    def end(self, view: TaskView) -> None:
+    def record_end(self, view: TaskView) -> None:
         """Record the final state of the fault's task.
 
         Raises:
             InjectionFailed: The fault did not stay active until the end of its block.
         """
         step = view.steps[0]
-        self._touched = sum(effect.get(TOUCHED, 0) for effect in step.effects or ())
-        self.unread = next(filter(None, map(untouchable, step.effects or ())), "")
+        self._touched = sum(effect.get(TOUCHED_COUNTER, 0) for effect in step.effects or ())
+        self.unaffected_connections = next(filter(None, map(describe_unreadable_connections, step.effects or ())), "")
         stayed_active = view.reason == _BLOCK_ENDED_REASON and len(step.runs) == 1
         if not (stayed_active or step.faults[0].one_shot):
             reason = _run_reason(view) if view.reason == _BLOCK_ENDED_REASON else view.reason
@@ -202,7 +204,7 @@ def _fault_experiment(type_: str, parameters: Mapping[str, Any]) -> dict[str, An
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosOrchestration",
         "metadata": {"name": f"test-{type_.replace('_', '-')}"},
-        "spec": {"targetNodes": {"names": [NODE]}, "steps": [step]},
+        "spec": {"targetNodes": {"names": [NODE_NAME]}, "steps": [step]},
     }
 
 
@@ -211,13 +213,13 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
     try:
         async with asyncio.timeout(_TRANSITION_TIMEOUT_SECONDS):
             view = await client.submit(document, task_id=task)
-            while view.status not in FINAL and not any(run.active_ms for run in view.steps[0].runs):
+            while view.status not in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
                 view = await client.task(task)
     except TimeoutError:
         reason = _run_reason(await client.task(task))
         raise InjectionFailed(f"{task} was not active within {_TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
-    if view.status in FINAL and not any(run.active_ms for run in view.steps[0].runs):
+    if view.status in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
         raise InjectionFailed(f"{task} could not be injected: {view.reason or _run_reason(view)}")
 
 

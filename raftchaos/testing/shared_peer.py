@@ -16,14 +16,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import MachineUnusable
-from raftchaos.files import socket_name
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.files import short_socket_path
 from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.launch import GRACE, READY_TIMEOUT, STOP_TIMEOUT
+from raftchaos.subprocesses.launch import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
 
-NODE: Final = "tests"
+NODE_NAME: Final = "tests"
 """The node name of the shared peer."""
-_SAID: Final = 2_000
+_LOG_TAIL_CHARACTERS: Final = 2_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,13 +36,13 @@ class Member:
     """A number that is unique among the processes that use this peer."""
 
     @property
-    def prefix(self) -> str:
+    def task_id_prefix(self) -> str:
         """The prefix of this process's task IDs. The keeper cancels those tasks when the process ends."""
         return f"test-{self.number}-"
 
 
 @contextlib.contextmanager
-def joined(folder: Path) -> Iterator[Member]:
+def join_shared_peer(folder: Path) -> Iterator[Member]:
     """Use the peer whose keeper lives in `folder` for the duration of the block, starting both if necessary.
 
     In the last process to leave, the block ends only after the peer has stopped.
@@ -51,21 +51,21 @@ def joined(folder: Path) -> Iterator[Member]:
         HostEnvironmentError: The peer does not start.
     """
     folder.mkdir(mode=0o700, exist_ok=True)
-    connection, member = _connect(folder)
+    connection, member = _join(folder)
     # A forked child that outlives this process must not keep the peer alive.
     os.register_at_fork(after_in_child=connection.close)
     with connection:
         yield member
         connection.shutdown(socket.SHUT_WR)
-        connection.settimeout(STOP_TIMEOUT + 2 * GRACE)
+        connection.settimeout(STOP_TIMEOUT + 2 * HELPER_GRACE_SECONDS)
         with contextlib.suppress(OSError):
             connection.recv(1)  # Wait until the keeper closes the connection.
 
 
-def _connect(folder: Path) -> tuple[socket.socket, Member]:
+def _join(folder: Path) -> tuple[socket.socket, Member]:
     while True:
-        connection, started_keeper = _keeper(folder)
-        connection.settimeout(READY_TIMEOUT + STOP_TIMEOUT + 2 * GRACE)
+        connection, started_keeper = _connect_to_keeper(folder)
+        connection.settimeout(READY_TIMEOUT + STOP_TIMEOUT + 2 * HELPER_GRACE_SECONDS)
         try:
             greeting = connection.recv(200).decode()
         except OSError:
@@ -76,12 +76,12 @@ def _connect(folder: Path) -> tuple[socket.socket, Member]:
         connection.close()
         if started_keeper:
             log = folder / "keeper.log"
-            log_tail = log.read_text(errors="replace")[-_SAID:].strip()
-            raise MachineUnusable(f"the peer for the tests did not start: {log_tail}", hint=f"the log is {log}")
+            log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
+            raise HostEnvironmentError(f"the peer for the tests did not start: {log_tail}", hint=f"the log is {log}")
         # The keeper was shutting down because all other processes had left, so try again.
 
 
-def _keeper(folder: Path) -> tuple[socket.socket, bool]:
+def _connect_to_keeper(folder: Path) -> tuple[socket.socket, bool]:
     """Connect to the keeper, starting it if necessary. Return the connection and whether this call started it."""
     socket_path = folder / "keeper"
     with contextlib.ExitStack() as stack:
@@ -90,7 +90,7 @@ def _keeper(folder: Path) -> tuple[socket.socket, bool]:
         fcntl.flock(lock, fcntl.LOCK_EX)
         connection = socket.socket(socket.AF_UNIX)
         stack.callback(connection.close)
-        name = stack.enter_context(socket_name(socket_path))
+        name = stack.enter_context(short_socket_path(socket_path))
         try:
             connection.connect(name)
             started_keeper = False
@@ -101,16 +101,16 @@ def _keeper(folder: Path) -> tuple[socket.socket, bool]:
             listener.bind(name)
             listener.listen()
             connection.connect(name)
-            _start(folder, listener)
+            _start_keeper(folder, listener)
         return connection.dup(), started_keeper
 
 
-def _start(folder: Path, listener: socket.socket) -> None:
-    command = starting.python("-m", "raftchaos.testing", str(listener.fileno()), str(folder))
+def _start_keeper(folder: Path, listener: socket.socket) -> None:
+    command = starting.python_command("-m", "raftchaos.testing", str(listener.fileno()), str(folder))
     with (folder / "keeper.log").open("ab") as log:
         process = starting.start(
             command,
-            starting.inherited(),
+            starting.inherited_environment(),
             stdout=log,
             stderr=log,
             pass_fds=[listener.fileno()],

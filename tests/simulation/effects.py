@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 from msgspec import convert
 
 from raftchaos.errors import InjectionFailed
-from raftchaos.faults.base import Lost, NodeContext
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.base import EndedInjections, NodeContext
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.model.parameters import FaultParameters
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class BurnFault:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
-    def why_not(self) -> str | None:
+    def unsupported_reason(self) -> str | None:
         """Every simulated machine can."""
         return None
 
@@ -72,11 +72,11 @@ class BurnFault:
         """The whole machine, or the part of it that the parameters name."""
         return (f"burn:{parameters.part}",)
 
-    def foretell(self, parameters: BurnParameters, target: str) -> str | None:
+    def dry_run(self, parameters: BurnParameters, target: str) -> str | None:
         """Nobody asks a simulated machine."""
         return None
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """What the reaper does."""
         return [{"do": "processes.simulated", "machine": self._machine.name, "key": key}]
 
@@ -102,7 +102,7 @@ class BurnFault:
     async def renew(self, lease_end: float) -> None:
         """Nothing outside of main holds a deadline."""
 
-    async def lost(self) -> Lost:
+    async def ended_early(self) -> EndedInjections:
         """Nothing ends it but its run."""
         return {}
 
@@ -110,7 +110,7 @@ class BurnFault:
         """Nobody asks a simulated machine."""
         return {}
 
-    async def away(self, key: str) -> bool:
+    async def has_targets_down(self, key: str) -> bool:
         """It ends nothing."""
         return False
 
@@ -133,7 +133,7 @@ class StrikeFault(BurnFault):
         """The whole machine."""
         return ("strike:all",)
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Nothing can be reverted."""
         return []
 
@@ -144,7 +144,7 @@ class StrikeFault(BurnFault):
         self._machine.strike(key)
         await self._machine.wait(0.001, 0.02)
 
-    async def away(self, key: str) -> bool:
+    async def has_targets_down(self, key: str) -> bool:
         """What it has struck serves again after a while."""
         return self._machine.boot() < self._back[key]
 

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftchaos import limits
-from raftchaos.agent.data_directory import Identity
+from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.errors import RaftchaosError, Unreachable
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 
@@ -25,7 +25,7 @@ class Settings(NamedTuple):
     join: str | None
 
 
-def _ask(machine: Machine, identity: Identity, peer: PeerProcess) -> list[Any]:
+def _ask(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[Any]:
     """Ask a peer through its API; the answer, or the error, is in the list once it is there."""
     answers: list[Any] = []
     address = f"{machine.name}:7481"
@@ -43,7 +43,7 @@ def _ask(machine: Machine, identity: Identity, peer: PeerProcess) -> list[Any]:
     return answers
 
 
-async def ask_once(settings: Settings, identity: Identity, keys: None = None) -> dict[str, Any]:
+async def ask_once(settings: Settings, identity: StoredIdentity, keys: None = None) -> dict[str, Any]:
     """Stands in the place of `membership._ask_to_join`, and asks any peer. Raises what that one answers. The peers of
     the simulation have no keys."""
     machine = settings.machine
@@ -61,7 +61,7 @@ async def ask_once(settings: Settings, identity: Identity, keys: None = None) ->
     raise answer
 
 
-async def ask_to_join(settings: Settings, identity: Identity) -> dict[str, Any]:
+async def ask_to_join(settings: Settings, identity: StoredIdentity) -> dict[str, Any]:
     """Ask one peer after the other until one lets this machine in; a real peer is started again for that."""
     while True:
         try:

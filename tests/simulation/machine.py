@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.agent.data_directory import DataDirectory, Identity
-from raftchaos.errors import MachineUnusable
+from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.errors import HostEnvironmentError
 from tests.simulation.effects import Effect
 from tests.simulation.peer import PeerProcess
 from tests.simulation.proxy_process import ProxyProcess
@@ -90,7 +90,7 @@ class Machine:
         directory = DataDirectory(self.folder)
         was_let_in = bool(member_of)
         id_ = f"directory-of-{self.name}-{self.lives}"
-        directory._write(Identity(self.name, member_of, was_let_in, was_let_in, id_, self.incarnation))
+        directory._write(StoredIdentity(self.name, member_of, was_let_in, was_let_in, id_, self.incarnation))
         directory.close()
         self.cluster.platter.sync_all(self.folder)
 
@@ -240,7 +240,7 @@ class Machine:
         """From now on nothing but what a proxy bears can be reverted here; or it can again."""
         self.undo_fails = fails
         if not fails:  # whoever tries again and again may be in its longest pause
-            self.able_since = self.boot() + limits.REVERT_RETRY_MAX
+            self.able_since = self.boot() + limits.MAX_REVERT_RETRY_DELAY
 
     def copy_disk(self) -> None:
         """Somebody keeps a copy of its disk as it is now."""
@@ -353,7 +353,7 @@ class Machine:
     def take_off(self, key: str, by: str = "main") -> dict[str, int]:
         """It is off, and what it did. Raises MachineUnusable while this machine cannot take anything back."""
         if self.undo_fails:
-            raise MachineUnusable("the simulated machine cannot take it back")
+            raise HostEnvironmentError("the simulated machine cannot take it back")
         effect = self.effects.get(key)
         self.ended(key, by)
         return {"touched": effect.touched if effect is not None else 0}

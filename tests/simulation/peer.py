@@ -15,23 +15,23 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos import limits
 from raftchaos.agent.agent import Agent
-from raftchaos.agent.data_directory import DataDirectory, Identity
-from raftchaos.agent.dealer import Dealer
+from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.agent.dealer import SearchCoordinator
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
-from raftchaos.agent.lease_keeper import LeaseKeeper
-from raftchaos.agent.membership import Membership
-from raftchaos.agent.observer import Observer
+from raftchaos.agent.lease_keeper import LeaseRenewer
+from raftchaos.agent.membership import MembershipManager
+from raftchaos.agent.observer import SampleReporter
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.scheduler import Scheduler
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.agent.tickets import Tickets
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.tickets import TrialRelay
 from raftchaos.consensus.replica import ReplicaConfig
 from raftchaos.core import releases
-from raftchaos.core.capability import ON_PROXIES
+from raftchaos.core.capability import PROXY_FAULT_TYPES
 from raftchaos.core.commands import RegisterNode
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.measures.health_spans import HealthReading
@@ -42,9 +42,9 @@ from raftchaos.faults.executor import FaultExecutor
 from raftchaos.model.nodes import Node
 from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.peer.ending import Ending
+from raftchaos.peer.ending import ShutdownMonitor
 from raftchaos.peer.membership import PeerReplica, wait_for_membership
-from raftchaos.peer.services import Services
+from raftchaos.peer.services import PeerBackend
 from tests.simulation.effects import BURN, STRIKE, BurnFault, StrikeFault
 from tests.simulation.joining import Settings, ask_to_join
 from tests.simulation.process_loop import ProcessLoop
@@ -74,14 +74,14 @@ class WatchedState(ReplicatedState):
         self._peer = peer
         self._release = Node(peer.name, 1, "", "", "", version=peer.machine.version)
 
-    def apply(self, entry: Entry) -> dict[str, Any]:
+    def apply(self, entry: CommittedEntry) -> dict[str, Any]:
         """See ReplicatedState."""
         try:
             releases.check(entry.command, {self._peer.name: self._release})
         except Refused as error:
-            self.incompatible = f"entry {entry.index} of the log is unknown to this release: {error}"
+            self.incompatibility = f"entry {entry.index} of the log is unknown to this release: {error}"
         result = super().apply(entry)
-        if not self.incompatible:
+        if not self.incompatibility:
             self._peer.machine.cluster.checks.applied(self._peer, entry, result)
         return result
 
@@ -107,7 +107,7 @@ class PeerProcess:
         )
         self.loop.slowest_disk = lambda: machine.slowest_disk
         self.directory = DataDirectory(machine.folder)
-        self.directory.begin(self.name, _Instant(self.incarnation))
+        self.directory.begin_incarnation(self.name, _Instant(self.incarnation))
         assert self.identity.incarnation == self.incarnation
         self.agent: Agent
         self._life = self.run(self._main())
@@ -124,7 +124,7 @@ class PeerProcess:
         return f"{self.name}:7481"
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> StoredIdentity:
         """As it is on the disk."""
         identity = self.directory.identity
         assert identity is not None
@@ -165,7 +165,7 @@ class PeerProcess:
             cluster_id=CLUSTER,
             directory_id=self.identity.directory,
             incarnation=incarnation,
-            previous_incarnation=self.directory.previous,
+            previous_incarnation=self.directory.previous_incarnation,
             data_dir=machine.folder,
             listen=self.address,
             advertise=self.address,
@@ -179,13 +179,15 @@ class PeerProcess:
         else:
             self.replica = PeerReplica.join(config, self.state, members=members, **seams)
         self.replica.nodes = lambda: self.state.state.nodes
-        self.directory.become_member()
-        peer = ThisPeer(name, incarnation, self.identity.directory, log=self.replica, machine=self.state, clock=clock)
+        self.directory.mark_raft_files_created()
+        peer = PeerContext(
+            name, incarnation, self.identity.directory, log=self.replica, machine=self.state, clock=clock
+        )
         self.proxy = ProxyLink(machine)
         self.reaper = ReaperLink(machine, self)
         host = Host(proxy=self.proxy, data_dir=machine.folder)
         faults = {
-            **{name: build_fault(host, name) for name in sorted({*ON_PROXIES, EXPLORE})},
+            **{name: build_fault(host, name) for name in sorted({*PROXY_FAULT_TYPES, EXPLORE})},
             BURN: BurnFault(machine),
             STRIKE: StrikeFault(machine),
         }
@@ -198,19 +200,19 @@ class PeerProcess:
             faults=faults,
         )
         self.registration = Registration(
-            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.settled
+            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.previous_runs_reported
         )
-        self.keeper = LeaseKeeper(peer, health=tuple, reverting=lambda: self.agent.reverting())
+        self.keeper = LeaseRenewer(peer, health=tuple, reverting=lambda: self.agent.reverting())
         self.halts = LocalHalts(machine.folder, peer)
         self.agent = Agent(peer, lease=self.keeper.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
-        self.dealer = Dealer(peer, acting=lambda: self.leader.acting)
-        self.tickets = Tickets(peer, self.proxy)
-        self.membership = Membership(peer)
+        self.dealer = SearchCoordinator(peer, acting=lambda: self.leader.acting)
+        self.tickets = TrialRelay(peer, self.proxy)
+        self.membership = MembershipManager(peer)
         self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods)
-        self.observer = Observer(
+        self.observer = SampleReporter(
             peer,
-            set_probes=Prober(self).ask,
+            set_probes=Prober(self).query,
             set_loads=lambda loads: None,
             latest_health=HealthReading,
             latest_analysis=AnalystReport,
@@ -219,7 +221,7 @@ class PeerProcess:
         for listener in (self.proxy, self.reaper, self.executor, self.agent, self):
             self.keeper.add_listener(listener)
 
-    def _services(self, peer: ThisPeer) -> Services:
+    def _services(self, peer: PeerContext) -> PeerBackend:
         given: dict[str, Any] = {
             "peer": peer,
             "replica": self.replica,
@@ -228,8 +230,8 @@ class PeerProcess:
             "membership": self.membership,
             "identity": None,
         }
-        every: Any = {**dict.fromkeys((field.name for field in fields(Services)), _Unasked()), **given}
-        return Services(**every)
+        every: Any = {**dict.fromkeys((field.name for field in fields(PeerBackend)), _Unasked()), **given}
+        return PeerBackend(**every)
 
     def _describe(self) -> RegisterNode:
         return RegisterNode(
@@ -290,7 +292,7 @@ class PeerProcess:
         await self.registration.run()
 
     async def _until_end(self) -> None:
-        ending = Ending(self.directory, self.replica, self.state)
+        ending = ShutdownMonitor(self.directory, self.replica, self.state)
         try:
             await ending.wait(self._life, asyncio.Event())
         except RaftchaosError as error:
@@ -308,7 +310,7 @@ class PeerProcess:
         async def leave() -> None:
             await self.agent.stop()
             if self.replica.status().leader_ready:
-                await self.replica.transfer_leadership(timeout=limits.HAND_OVER)
+                await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
             self.ending = STOPPED
             self._life.cancel()
             await asyncio.wait([self._life])

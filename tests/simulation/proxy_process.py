@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 from raftchaos import limits
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Deal, Seen
+from raftchaos.core.tickets import Assignment, TrialReport
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from tests.simulation.process_loop import watched
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -31,7 +31,7 @@ class NoSocket:
         return
 
 
-class ProxyProcess(InMemoryProxy):
+class ProxyProcess(FakeDataPlane):
     """The process: its twin in memory, on a machine that can freeze and kill it."""
 
     def __init__(self, machine: Machine) -> None:
@@ -82,7 +82,7 @@ class ProxyProcess(InMemoryProxy):
         self._effects.setdefault(key, {"touched": 0})["touched"] += 3
         return True
 
-    def replace(self, wanted: Mapping[str, tuple[str, str]], lease_end: float) -> None:
+    def replace_all(self, wanted: Mapping[str, tuple[str, str]], lease_end: float) -> None:
         """A main that has just found this process says what is to be on."""
         for key in [key for key in self._wanted if key not in wanted]:
             self.drop(key)
@@ -95,7 +95,7 @@ class ProxyProcess(InMemoryProxy):
             return
         if self.runs and self.faults and self._machine.reaper is None:
             self._machine.start_reaper(self.lease_end)
-        self._machine.world.at(limits.REAPER_LOOK, self._watch_reaper)
+        self._machine.world.at(limits.REAPER_POLL_INTERVAL, self._watch_reaper)
 
 
 class ProxyLink:
@@ -125,7 +125,7 @@ class ProxyLink:
                 await self._machine.wait(0.02, 0.3)
                 process = self._machine.proxy or self._machine.start_proxy()
                 self._forget_if_over()
-                process.handle(lambda process=process: process.replace(self._wanted, self._lease_end))  # type: ignore[misc]
+                process.handle(lambda process=process: process.replace_all(self._wanted, self._lease_end))  # type: ignore[misc]
                 self._present = process
                 on_ready()
             await watched(lambda: not self.ready, 0.05, asyncio.Event())
@@ -166,7 +166,7 @@ class ProxyLink:
             self._machine.send(lambda: loop.call_soon(answered, result))
 
         self._machine.send(lambda: process.handle(carry_out))
-        deadline = loop.time() + limits.CONTROL_CALL
+        deadline = loop.time() + limits.CONTROL_CALL_TIMEOUT
         while not answer.done():
             if process.dead or loop.time() > deadline:
                 raise ProxyUnavailable("the proxy process does not answer")
@@ -207,7 +207,7 @@ class ProxyLink:
         """What each has done."""
         return {run: dict(effect) for run, effect in self._effects.items()}
 
-    async def active(self) -> dict[str, tuple[str, str]]:
+    async def active_keys(self) -> dict[str, tuple[str, str]]:
         """What is on, as the process says."""
         return dict(await self._ask(lambda process: process.faults))
 
@@ -215,9 +215,9 @@ class ProxyLink:
         """Drop the counters."""
         self._effects.pop(run, None)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         """Give the process a deal, and ask what it has seen."""
-        seen: Seen = await self._ask(lambda process: process.dealt(key_prefix, deal))
+        seen: TrialReport = await self._ask(lambda process: process.dealt(key_prefix, deal))
         return seen
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:

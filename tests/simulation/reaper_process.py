@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from raftchaos import limits
 from raftchaos.clock import Backoff
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.reaper import RETRIES, Reaper
+from raftchaos.faults.reaper import RETRY_BACKOFF_SECONDS, Reaper
 from raftchaos.faults.reaper_journal import ReaperJournal
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undoer import Undoer
+from raftchaos.faults.undoer import Reverter
 from tests.simulation.process_loop import watched
 from tests.simulation.seams import use_clock
 
@@ -29,7 +29,7 @@ UNDO_POLL = 0.02
 
 
 class WatchedMain:
-    """What the reaper knows of main; implements what it uses of `faults.watching.Watched`."""
+    """What the reaper knows of main; implements what it uses of `faults.watching.WatchedProcess`."""
 
     pid = 0
     start = 0
@@ -71,16 +71,16 @@ class ReaperProcess(Reaper):
         self._main = WatchedMain(machine, main)  # type: ignore[assignment]
         self._lease_end = lease_end
         self._journal = UndoJournal(machine.folder)
-        self._undoer = Undoer(self._journal, "reaper")
-        self._files = ReaperJournal(self._journal, self._undoer, AtOnce())
-        self._lapsed = False
+        self._reverter = Reverter(self._journal, "reaper")
+        self._journal_io = ReaperJournal(self._journal, self._reverter, AtOnce())
+        self._expiry_handled = False
         self._overdue: set[str] = set()
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
-        self._backoff = Backoff(*RETRIES)
-        self._killed = False
-        self._died_at = math.inf
-        self._leaving = False
+        self._backoff = Backoff(*RETRY_BACKOFF_SECONDS)
+        self._killed_main = False
+        self._main_died_at = math.inf
+        self._should_exit = False
         self._main_fd = -1
         self._blocked_since: float | None = None
         self._reap_at: float | None = None
@@ -107,11 +107,11 @@ class ReaperProcess(Reaper):
         pause = 0.05
         if self.runs:
             use_clock(self.machine.boot)
-            self._look()
-            if self._leaving:
+            self._check_once()
+            if self._should_exit:
                 self.end()
                 return
-            pause = max(self._patience(), 0.002)
+            pause = max(self._select_timeout(), 0.002)
             if self._blocked_since is not None:
                 pause = LOCK_POLL
             elif self._reap_at is not None:
@@ -122,7 +122,7 @@ class ReaperProcess(Reaper):
         """Undoing takes time: here all of it passes before the first step."""
         now = self.machine.boot()
         if self._reap_at is None:
-            busy = self._files.open_records()
+            busy = self._journal_io.open_records()
             self._reap_at = now + (self.machine.chance.uniform(0.0, self.machine.slowest_undo) if busy else 0.0)
         if now < self._reap_at:
             self._retry_at = now
@@ -137,15 +137,15 @@ class ReaperProcess(Reaper):
         now = self.machine.boot()
         if self._blocked_since is None:
             self._blocked_since = now
-        if now - self._blocked_since >= limits.REAPER_LOCK_WAIT:
+        if now - self._blocked_since >= limits.REAPER_LOCK_TIMEOUT:
             self._main.kill()
             if self._journal.try_lock():
                 self._blocked_since = None
                 return True
         return False
 
-    def _later(self, left: dict[str, str]) -> None:
-        super()._later(left)
+    def _schedule_retry(self, left: dict[str, str]) -> None:
+        super()._schedule_retry(left)
         if self._blocked_since is not None:  # the product waits for the lock; here it is looked at again
             self._retry_at = self.machine.boot()
             self._backoff.reset()
@@ -153,13 +153,13 @@ class ReaperProcess(Reaper):
     def tell(self, end: float) -> bool:
         """Main tells a later end; whether it was taken."""
         use_clock(self.machine.boot)
-        return bool(self._take_lease(end).get("ok"))
+        return bool(self._handle_lease(end).get("ok"))
 
     def retire(self) -> bool:
         """A new main sends the reaper of an old one away; whether it goes."""
         if not self._main.alive():
-            self._leaving = True
-        return self._leaving
+            self._should_exit = True
+        return self._should_exit
 
     def end(self) -> None:
         """It is gone; its locks are free."""

@@ -55,7 +55,7 @@ class Actions:
         """Every machine's peer is registered and holds a lease."""
         peers = list(self._cluster.peers())
         return len(peers) == len(self._cluster.machines) and all(
-            peer.services.peer.node and peer.keeper.running() and peer.registration.registered for peer in peers
+            peer.services.peer.node and peer.keeper.has_lease() and peer.registration.registered for peer in peers
         )
 
     def hand_over(self, name: str) -> None:
@@ -117,15 +117,15 @@ class Actions:
 
     def _cancel(self, rest: str) -> asyncio.Future[str]:
         task, *words = rest.split()
-        return self._ask(words, lambda peer: peer.services.decide(CancelTask(task, "a user")))
+        return self._ask(words, lambda peer: peer.services.execute(CancelTask(task, "a user")))
 
     def _pause(self, rest: str) -> asyncio.Future[str]:
         task, *words = rest.split()
-        return self._ask(words, lambda peer: peer.services.decide(PauseTask(task)))
+        return self._ask(words, lambda peer: peer.services.execute(PauseTask(task)))
 
     def _resume_task(self, rest: str) -> asyncio.Future[str]:
         task, *words = rest.split()
-        return self._ask(words, lambda peer: peer.services.decide(ResumeTask(task)))
+        return self._ask(words, lambda peer: peer.services.execute(ResumeTask(task)))
 
     def _halt(self, rest: str) -> asyncio.Future[str]:
         halt, *words = rest.split()
@@ -136,10 +136,10 @@ class Actions:
         return self._ask(rest.split(), lambda peer: peer.services.resume(None))
 
     def _drain(self, rest: str) -> asyncio.Future[str]:
-        return self._ask(rest.split(), lambda peer: peer.services.decide(DrainNode(rest.split()[0], True)))
+        return self._ask(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], True)))
 
     def _undrain(self, rest: str) -> asyncio.Future[str]:
-        return self._ask(rest.split(), lambda peer: peer.services.decide(DrainNode(rest.split()[0], False)))
+        return self._ask(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], False)))
 
     def _read(self, rest: str) -> asyncio.Future[str]:
         async def look(peer: PeerProcess) -> str:

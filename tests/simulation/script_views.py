@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from raftchaos.core.history import load
+from raftchaos.core.history import decode_summary
 from raftchaos.core.state import ClusterState
 from raftchaos.model.reasons.sentences import describe_explanation
 from tests.simulation.cluster import Cluster
@@ -101,7 +101,7 @@ class Views:
 
     def _task(self, task: str) -> list[str]:
         if task in self._state.finished:
-            summary = load(self._state.finished[task])
+            summary = decode_summary(self._state.finished[task])
             return [summary.status, summary.verdict, *summary.reason.split()]
         if task in self._state.tasks:
             return [
@@ -112,9 +112,9 @@ class Views:
 
     def _runs(self, task: str) -> Iterator[str]:
         if task in self._state.finished:
-            ended = load(self._state.finished[task])
+            ended = decode_summary(self._state.finished[task])
             for run in ended.runs:
-                yield f"  {ended.whole_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
+                yield f"  {ended.expand_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
         else:
             for run in self._state.runs_of(task):
                 yield f"  {run.id} on {run.node}: {run.status} {run.reason}".rstrip()

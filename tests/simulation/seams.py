@@ -73,12 +73,12 @@ def installed(
     try:
         with (
             mock.patch.object(reaper, "boot_clock", _boot_now),
-            mock.patch.object(undo_plan.UndoPass, "_ask_proxy", ask_proxy),
-            mock.patch.dict(undo_plan._STEPS, {"processes.simulated": f"{__name__}:undo_simulated"}),
+            mock.patch.object(undo_plan.UndoPass, "_request", ask_proxy),
+            mock.patch.dict(undo_plan._STEP_HANDLERS, {"processes.simulated": f"{__name__}:undo_simulated"}),
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),
-            mock.patch.object(membership, "_ask_to_join", ask_once),
+            mock.patch.object(membership, "_request_join", ask_once),
             mock.patch.object(handshake, "time", types.SimpleNamespace(monotonic=lambda: 0.0)),
         ):
             yield

@@ -116,15 +116,15 @@ class SeedRun:
                 await peer.services.resume(None)
             for name, node in sorted(state.nodes.items()):
                 if node.drained:
-                    await peer.services.decide(DrainNode(name, False))
+                    await peer.services.execute(DrainNode(name, False))
             for name, schedule in sorted(state.schedules.items()):
                 if not _is_due(peer, schedule):  # what is due has to start first, or to say why not
-                    await peer.services.decide(DropSchedule(name))
+                    await peer.services.execute(DropSchedule(name))
             for name, task in sorted(state.tasks.items()):
                 if self.world.now > self.put_right_at + self.patience and task.final is None:
-                    await peer.services.decide(CancelTask(name, "enough"))
+                    await peer.services.execute(CancelTask(name, "enough"))
                 elif task.status is TaskStatus.PAUSED:
-                    await peer.services.decide(ResumeTask(name))
+                    await peer.services.execute(ResumeTask(name))
         except RaftchaosError as error:
             self.world.note("user", f"peace: {error}")
 
@@ -153,7 +153,7 @@ class SeedRun:
                 return f"{machine.name} does not run"
             if node is None or node.status is not NodeStatus.ACTIVE or node.incarnation != machine.incarnation:
                 return f"{machine.name} is not active in the registry"
-            if not machine.main.keeper.running():
+            if not machine.main.keeper.has_lease():
                 return f"{machine.name} holds no lease"
             if machine.effects:
                 return f"{sorted(machine.effects)} was not reverted on {machine.name}"

@@ -54,7 +54,7 @@ class Prober:
         self._peer = peer
         self._asking: dict[str, asyncio.Task[None]] = {}
 
-    def ask(self, probes: Mapping[str, ResolvedProbe]) -> None:
+    def query(self, probes: Mapping[str, ResolvedProbe]) -> None:
         """Ask these from now on, and no others."""
         for key in self._asking.keys() - probes.keys():
             self._asking.pop(key).cancel()
@@ -64,5 +64,5 @@ class Prober:
     async def _ask(self, key: str, probe: ResolvedProbe) -> None:
         while True:
             found = self._peer.machine.cluster.service.now
-            self._peer.observer.answered(key, FAILURE_BY_OUTCOME[found], 0.0)
+            self._peer.observer.on_probe_result(key, FAILURE_BY_OUTCOME[found], 0.0)
             await asyncio.sleep(probe.interval_seconds)

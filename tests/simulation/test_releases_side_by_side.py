@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftchaos.core import commands as c
-from raftchaos.core.history import load
+from raftchaos.core.history import decode_summary
 from raftchaos.errors import RaftchaosError, Refused
 from tests.simulation.cluster import Cluster
 from tests.simulation.peer import PeerProcess
@@ -75,7 +75,7 @@ def upgrade(cluster: Cluster) -> None:
 
 def drain(cluster: Cluster) -> Any:
     """Ask for it."""
-    return ask(cluster, main(cluster).services.decide(c.DrainNode("n2", True)))
+    return ask(cluster, main(cluster).services.execute(c.DrainNode("n2", True)))
 
 
 def test_what_a_user_asks_for_is_refused_until_all_know_it(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +97,7 @@ def test_what_the_leader_decides_waits_until_all_know_it(cluster: Cluster, monke
     assert not main(cluster).state.state.runs_of("t1")
     upgrade(cluster)
     until(cluster, lambda: all("t1" in peer.state.state.finished for peer in cluster.peers()))
-    assert load(main(cluster).state.state.finished["t1"]).verdict == "observed"
+    assert decode_summary(main(cluster).state.state.finished["t1"]).verdict == "observed"
     assert not cluster.world.violations
 
 

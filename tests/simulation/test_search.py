@@ -9,15 +9,24 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.dealer import Dealer
-from raftchaos.agent.tickets import Tickets
-from raftchaos.core.exploring.search import Search
-from raftchaos.core.history import load
-from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Injected, Result, Seen, Ticket
+from raftchaos.agent.dealer import SearchCoordinator
+from raftchaos.agent.tickets import TrialRelay
+from raftchaos.core.exploring.search import SearchEngine
+from raftchaos.core.history import decode_summary
+from raftchaos.core.tickets import (
+    Assignment,
+    InjectionCounts,
+    NonParticipantCounts,
+    ProxyObservation,
+    ResponseClass,
+    TrialOutcome,
+    TrialReport,
+    TrialToken,
+)
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.reasons.search import SearchCrashed
 from raftchaos.model.statuses import TaskStatus, Verdict
-from raftchaos.model.weak_spots import Ending, Findings, State
+from raftchaos.model.weak_spots import ExplorationEndReason, FaultSetState, Findings
 from tests.simulation.cluster import Cluster
 from tests.simulation.script_actions import Actions
 from tests.simulation.world import World
@@ -35,26 +44,29 @@ class Customers:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._tickets: deque[Ticket] = deque()
+        self._tickets: deque[TrialToken] = deque()
         self._dealt_at, self._count = 0.0, 0
-        self.used: list[tuple[float, Ticket]] = []
+        self.used: list[tuple[float, TrialToken]] = []
 
-    def __call__(self, key_prefix: str, deal: Deal | None) -> Seen:
+    def __call__(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         now = self._world.now
         requests, self._count = min(int(now * RATE) - self._count, RATE), int(now * RATE)
-        valid = now - self._dealt_at < limits.EXPLORE_TICKET_LIFE
+        valid = now - self._dealt_at < limits.TRIAL_LIFETIME
         used = [self._tickets.popleft() for _ in range(min(requests, len(self._tickets)) * valid)]
         self.used += [(now, ticket) for ticket in used]
         unused: tuple[int, ...] = ()
         if deal is not None:
             unused = tuple(ticket.number for ticket in self._tickets)
-            self._tickets, self._dealt_at = deque(ticket for hand in deal.hands for ticket in hand.tickets), now
-        return Seen(
-            ended=tuple(Ended(one.number, Result.FAILED if one.faults == DOWN else Result.SERVED, 5.0) for one in used),
+            self._tickets, self._dealt_at = deque(ticket for hand in deal.endpoints for ticket in hand.tokens), now
+        return TrialReport(
+            outcomes=tuple(
+                TrialOutcome(one.number, ResponseClass.FAILED if one.faults == DOWN else ResponseClass.SERVED, 5.0)
+                for one in used
+            ),
             unused=unused,
-            endpoints=(AtEndpoint(PAGE, requests - len(used), 0),),
-            proxies=(AtProxy("db", requests, 0, 0, tuple(ticket.number for ticket in used)),),
-            injected=tuple(Injected(fault, 1, 1) for ticket in used for fault in ticket.faults),
+            endpoints=(NonParticipantCounts(PAGE, requests - len(used), 0),),
+            proxies=(ProxyObservation("db", requests, 0, 0, tuple(ticket.number for ticket in used)),),
+            injected=tuple(InjectionCounts(fault, 1, 1) for ticket in used for fault in ticket.faults),
         )
 
 
@@ -77,12 +89,12 @@ def begin(cluster: Cluster) -> list[Customers]:
 
 
 def test_a_defect_of_the_search_ends_its_task_and_no_peer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(Search, "deal")
+    monkeypatch.delattr(SearchEngine, "next_assignment")
     world = World("a search with a defect")
     with Cluster(world, 3) as cluster:
         begin(cluster)
         assert world.run(20, lambda: "t" in cluster.checks.state.state.finished), told(world)
-        ended = load(cluster.checks.state.state.finished["t"])
+        ended = decode_summary(cluster.checks.state.state.finished["t"])
         assert (ended.verdict, world.violations) == (Verdict.INCONCLUSIVE, [])
         assert ended.explanation.reasons == (SearchCrashed(),)
 
@@ -110,16 +122,16 @@ def test_the_next_leader_continues(moment: str) -> None:
         assert not findings().ending
         first.kill_main()
         assert world.run(200, lambda: bool(findings()) and "t" in cluster.checks.state.state.finished), told(world)
-        ended = load(cluster.checks.state.state.finished["t"])
+        ended = decode_summary(cluster.checks.state.state.finished["t"])
         assert world.violations == []
     assert (ended.status, ended.verdict, ended.findings.ending) == (
         TaskStatus.COMPLETED,
         Verdict.FAILED,
-        Ending.SETTLED,
+        ExplorationEndReason.SETTLED,
     )
     assert ended.findings.failed < 40, "one fault that always fails needs one short duel"
     assert [spot.faults for spot in ended.findings.weak_spots] == [DOWN]
-    assert {cell.faults: cell.state for cell in ended.findings.cells}[0,] is State.HELD
+    assert {cell.faults: cell.state for cell in ended.findings.cells}[0,] is FaultSetState.HELD
     assert max(run.id.attempt for run in ended.runs if run.node == first.name) > 1, "it takes part again"
     for (before, old), (after, new) in pairwise(written[1:]):
         assert after - before > 0.9
@@ -127,10 +139,12 @@ def test_the_next_leader_continues(moment: str) -> None:
     used = [one for theirs in customers for one in theirs.used]
     assert len({ticket.number for _, ticket in used}) == len(used)
     known_at = next(at for at, found in written if found.weak_spots)
-    assert max(at for at, ticket in used if ticket.faults == DOWN) < known_at + limits.EXPLORE_TICKET_LIFE
+    assert max(at for at, ticket in used if ticket.faults == DOWN) < known_at + limits.TRIAL_LIFETIME
 
 
-@pytest.mark.parametrize(("who", "name", "bursts"), [(Dealer, "_on_report", [2]), (Tickets, "_on_dealt", [2, 1, 1])])
+@pytest.mark.parametrize(
+    ("who", "name", "bursts"), [(SearchCoordinator, "_on_report", [2]), (TrialRelay, "_on_dealt", [2, 1, 1])]
+)
 def test_it_does_not_stall_on_a_busy_machine(
     monkeypatch: pytest.MonkeyPatch, who: type, name: str, bursts: list[int]
 ) -> None:
@@ -151,5 +165,5 @@ def test_it_does_not_stall_on_a_busy_machine(
     with Cluster(world, 3) as cluster:
         begin(cluster)
         assert world.run(60, lambda: "t" in cluster.checks.state.state.finished), told(world)
-        found = load(cluster.checks.state.state.finished["t"]).findings
-    assert (found.ending, [spot.faults for spot in found.weak_spots]) == (Ending.SETTLED, [DOWN])
+        found = decode_summary(cluster.checks.state.state.finished["t"]).findings
+    assert (found.ending, [spot.faults for spot in found.weak_spots]) == (ExplorationEndReason.SETTLED, [DOWN])

@@ -29,7 +29,7 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.schedules import Schedule, When
+from raftchaos.model.schedules import Schedule, ScheduleTiming
 from raftchaos.model.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
 from tests.simulation.checks.history_check import Session
 from tests.simulation.cluster import Cluster
@@ -186,12 +186,12 @@ class Workload:
         schedule = Schedule(
             name,
             self.orchestration(name),
-            When(mean_seconds=2.0),
+            ScheduleTiming(mean_seconds=2.0),
             chance.choice(list(ConcurrencyPolicy)),
             starting_deadline_seconds=chance.choice((1.0, 60.0)),
             next_ms=int(peer.machine.wall() * 1000) + chance.randint(0, 2_000),
         )
-        self._write(peer, f"save the schedule {name}", lambda p: p.services.decide(SaveSchedule(schedule)))
+        self._write(peer, f"save the schedule {name}", lambda p: p.services.execute(SaveSchedule(schedule)))
 
     def orchestration(self, name: str) -> ResolvedOrchestration:
         """Any small experiment."""
@@ -258,23 +258,23 @@ class Workload:
 
     def _cancel(self, peer: PeerProcess) -> None:
         task = self._some_task()
-        self._write(peer, f"cancel {task}", lambda p: p.services.decide(CancelTask(task, "a user")))
+        self._write(peer, f"cancel {task}", lambda p: p.services.execute(CancelTask(task, "a user")))
 
     def _pause(self, peer: PeerProcess) -> None:
         task = self._some_task()
-        self._write(peer, f"pause {task}", lambda p: p.services.decide(PauseTask(task)))
+        self._write(peer, f"pause {task}", lambda p: p.services.execute(PauseTask(task)))
 
     def _resume_task(self, peer: PeerProcess) -> None:
         task = self._some_task(TaskStatus.PAUSED)
-        self._write(peer, f"resume {task}", lambda p: p.services.decide(ResumeTask(task)))
+        self._write(peer, f"resume {task}", lambda p: p.services.execute(ResumeTask(task)))
 
     def _drain(self, peer: PeerProcess) -> None:
         name = self._chance.choice(sorted(self._cluster.machines))
-        self._write(peer, f"drain {name}", lambda p: p.services.decide(DrainNode(name, True)))
+        self._write(peer, f"drain {name}", lambda p: p.services.execute(DrainNode(name, True)))
 
     def _undrain(self, peer: PeerProcess) -> None:
         name = self._chance.choice(self._drained())
-        self._write(peer, f"undrain {name}", lambda p: p.services.decide(DrainNode(name, False)))
+        self._write(peer, f"undrain {name}", lambda p: p.services.execute(DrainNode(name, False)))
 
     def _halt(self, peer: PeerProcess) -> None:
         halt = f"h{self._count}"

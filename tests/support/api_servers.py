@@ -7,20 +7,20 @@ from collections.abc import AsyncIterator
 import pytest
 
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import Door
+from raftchaos.api.callers import ListenerPolicy
 from raftchaos.clock import SystemClock
-from tests.support.api.plain_http import plain
-from tests.support.fakes.fake_peer import FakePeer, Served, SharedLog
+from tests.support.api.plain_http import insecure_client
+from tests.support.fakes.fake_peer import FakePeer, ServedPeers, SharedLog
 
 
 @pytest.fixture
-async def served() -> AsyncIterator[Served]:
+async def served() -> AsyncIterator[ServedPeers]:
     """Provide an API server for each fake peer, and a client that knows them all."""
     log = SharedLog()
     peers = [FakePeer(log, name) for name in log.nodes]
     servers = [ApiServer(peer, SystemClock()) for peer in peers]
-    addresses = [await server.start("127.0.0.1", 0, Door(insecure=True)) for server in servers]
-    async with plain(addresses, timeout=20.0) as client:
-        yield Served(log, peers, servers, addresses, client)
+    addresses = [await server.start("127.0.0.1", 0, ListenerPolicy(insecure=True)) for server in servers]
+    async with insecure_client(addresses, timeout=20.0) as client:
+        yield ServedPeers(log, peers, servers, addresses, client)
     for server in servers:
         await server.stop()

@@ -6,17 +6,17 @@ from typing import Any
 
 from raftchaos.core import commands as c
 from raftchaos.model.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 
-def plan_first_run(world: World, mode: str = "parallel", task: str = "t", **changes: Any) -> str:
+def plan_first_run(world: StateMachineDriver, mode: str = "parallel", task: str = "t", **changes: Any) -> str:
     """Submit a task, plan its first runs, and return the id of the first."""
     world.accept(task, orchestration(mode, **changes))
     world.plan()
     return str(world.state.runs_of(task)[0].id)
 
 
-def start_run(world: World, run: str, **changes: Any) -> dict[str, Any]:
+def start_run(world: StateMachineDriver, run: str, **changes: Any) -> dict[str, Any]:
     """Apply the StartRun command that node n1 would send, with `changes` to its fields."""
     values: dict[str, Any] = {"node": "n1", "incarnation": 1, "directory": "dir-n1", "targets": ["proxy:web"]}
     return world.do(c.StartRun(run, **{**values, **changes}))

@@ -7,7 +7,7 @@ from raftchaos.model.resolved import (
     ResolvedOrchestration,
 )
 
-SHORTEST = """\
+MINIMAL_DOCUMENT = """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: shortest}
@@ -16,7 +16,7 @@ spec:
 """
 
 
-def one(text: str) -> ResolvedOrchestration:
+def resolve_experiment(text: str) -> ResolvedOrchestration:
     """Load and resolve a YAML text that contains exactly one experiment."""
     (resolved,) = resolve(load_documents(text, "test.yaml"))
     return resolved

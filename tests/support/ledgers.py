@@ -8,25 +8,27 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.core.measures.ledger import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.load import LoadParameters
-from raftchaos.probes.asking import Allowed
+from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.ledgers import keeping
-from raftchaos.probes.means import Own
+from raftchaos.probes.means import DirectAccess
 
 
-async def write_and_verify(load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None) -> Tally:
+async def write_and_verify(
+    load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None
+) -> WriteAuditStatus:
     """Make the writes one after another, call `between`, and return the result of reading them back."""
-    settings = Kept(load, 1, False, 20.0)
-    ledger = keeping.Keeping(settings, Own(Allowed()), lambda: True)
+    settings = WriteAuditRequest(load, 1, False, 20.0)
+    ledger = keeping.WriteAuditRecorder(settings, DirectAccess(ProbePolicy()), lambda: True)
     task = asyncio.create_task(ledger.run())
     try:
         for _ in range(writes):
             await ledger.write()
         between()
-        ledger.want(replace(settings, due=True))
+        ledger.update(replace(settings, is_due=True))
         async with asyncio.timeout(30):
-            while not ((tally := ledger.news()) and tally.closed):  # noqa: ASYNC110
+            while not ((tally := ledger.take_report()) and tally.closed):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
         return tally
     finally:
@@ -34,7 +36,7 @@ async def write_and_verify(load: LoadParameters, writes: int = 10, between: Call
         await asyncio.wait([task])
 
 
-def anomaly_ranges(tally: Tally) -> list[tuple[tuple[int, int], ...]]:
+def anomaly_ranges(tally: WriteAuditStatus) -> list[tuple[tuple[int, int], ...]]:
     """Return the ranges of the writes that were lost, duplicated, reordered and unconfirmed, in this order."""
     findings = tally.findings
     assert findings is not None, tally.failure

@@ -9,19 +9,29 @@ from msgspec.structs import replace
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core import commands as c
 from raftchaos.core.judging.readings import ProbeSource
-from raftchaos.model.explained import verdict_words
+from raftchaos.model.explained import explain_verdict
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
-from raftchaos.model.weak_spots import Cell, Ending, Findings, Passing, Reach, State
-from tests.support.core.state_machine_driver import SimNode, World
+from raftchaos.model.weak_spots import (
+    ExplorationEndReason,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    ProxyReach,
+)
+from tests.support.core.state_machine_driver import SimulatedNode, StateMachineDriver
 
 PROXIES_BY_NODE = {"n1": ["shop"], "n2": ["stock", "mail"], "n3": ["other"]}
 FAULT_SETS = [(0,), (1,), (2,), (3,), (0, 2), (0, 3), (1, 2), (1, 3)]
-REACHED_PROXIES = (Reach("stock", Passing.ARRIVES, 900, 90), Reach("mail", Passing.ARRIVES, 900, 90))
-HELD_CELLS = tuple(Cell(faults, State.HELD, 150, 0) for faults in FAULT_SETS)
+REACHED_PROXIES = (
+    ProxyReach("stock", HeaderPropagation.ARRIVES, 900, 90),
+    ProxyReach("mail", HeaderPropagation.ARRIVES, 900, 90),
+)
+HELD_CELLS = tuple(FaultSetResult(faults, FaultSetState.HELD, 150, 0) for faults in FAULT_SETS)
 SETTLED_FINDINGS = Findings(
-    660.0, 330_000, 16_500, cells=HELD_CELLS, reach=REACHED_PROXIES, ending=Ending.SETTLED, memory=b"mine"
+    660.0, 330_000, 16_500, cells=HELD_CELLS, reach=REACHED_PROXIES, ending=ExplorationEndReason.SETTLED, memory=b"mine"
 )
 """The findings of a search that ended without a weak spot."""
 
@@ -34,7 +44,7 @@ def search_experiment(explore: dict[str, Any] | None = None, **safety: Any) -> R
     return parse_submission(document, "x.yaml")
 
 
-class SearchCluster(World):
+class SearchCluster(StateMachineDriver):
     """A cluster whose nodes have different proxies.
 
     `others` holds the number of requests per second that get no fault, and how many of them fail.
@@ -45,7 +55,7 @@ class SearchCluster(World):
         self.proxies = proxies
         self.others = (100, 0)
         for name in proxies:
-            self.nodes[name] = SimNode()
+            self.nodes[name] = SimulatedNode()
             self.must(self.registration(name))
 
     def registration(self, name: str, **changes: Any) -> c.RegisterNode:
@@ -74,4 +84,4 @@ class SearchCluster(World):
     def ending(self) -> tuple[str, str]:
         """Finish the task and return its status and the verdict line that a user reads."""
         ended = self.finish("t")
-        return str(ended.status), f"{ended.verdict}: {verdict_words(find_task(self.state, 't', self.now_ms))}"
+        return str(ended.status), f"{ended.verdict}: {explain_verdict(find_task(self.state, 't', self.now_ms))}"

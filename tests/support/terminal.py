@@ -14,8 +14,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.identity.local import forget_socket
-from raftchaos.subprocesses.launch import answers, free_port
+from raftchaos.identity.local import remove_stale_socket
+from raftchaos.subprocesses.launch import free_port, responds_ok
 from tests.support.processes.cluster_driver import wait_until
 
 _PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")
@@ -104,7 +104,7 @@ class UserTerminal:
             with contextlib.suppress(psutil.Error):
                 leftover.kill()
         for port in self.ports.values():
-            forget_socket(f"127.0.0.1:{port}")
+            remove_stale_socket(f"127.0.0.1:{port}")
 
 
 @pytest.fixture
@@ -133,7 +133,7 @@ def start_and_wait(terminal: UserTerminal, line: str) -> None:
         wait_until(lambda: "the shop is open" in log.read_text(), 90, f"{line} has opened it")
     elif listen:
         address = terminal.here(listen[1])
-        wait_until(lambda: answers(address, "/readyz"), 30, f"{line} is ready")
+        wait_until(lambda: responds_ok(address, "/readyz"), 30, f"{line} is ready")
     else:
         (port,) = re.findall(r"(?:http\.server|--port) (\d+)", line)
         wait_until(lambda: accepts_connections(terminal.ports[port]), 20, f"{line} listens")

@@ -8,18 +8,18 @@ from typing import Any
 
 from yarl import URL
 
-from raftchaos.agent.proxies import NodeProxies
+from raftchaos.agent.proxies import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
 from raftchaos.errors import Halted
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.caller_faults import OwnFaults
+from raftchaos.faults.caller_faults import UnmanagedFaults
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.http_client import http_session
-from raftchaos.peer.caller_proxies import PeerCallerProxies
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 UPSTREAM_ADDRESS = "127.0.0.1:9"
 _FAULT_TYPES = (
@@ -28,7 +28,7 @@ _FAULT_TYPES = (
 )
 
 
-class RecordingProxy(InMemoryProxy):
+class RecordingProxy(FakeDataPlane):
     """An in-memory proxy that records each fault's parameters and asserts that it runs under the main lease."""
 
     def __init__(self) -> None:
@@ -66,10 +66,10 @@ class ToxiproxyApiDriver:
             proxies=lambda: self.node.names(),
             faults={name: build_fault(host, name) for name in _FAULT_TYPES},
         )
-        self.own = OwnFaults(self.executor, self.proxy, SystemClock(), incarnation=1, check=self.check)
-        self.node = NodeProxies(data_dir, control=self.proxy, in_use=self.own.uses_target)
+        self.own = UnmanagedFaults(self.executor, self.proxy, SystemClock(), incarnation=1, check=self.check)
+        self.node = ProxyManager(data_dir, control=self.proxy, in_use=self.own.affects_target)
         self.server = ToxiproxyServer(
-            PeerCallerProxies(self.node, self.own, used_by_task=lambda name: name in self.busy), self.own
+            PeerToxiproxyBackend(self.node, self.own, used_by_task=lambda name: name in self.busy), self.own
         )
         self.url = ""
 

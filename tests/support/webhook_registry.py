@@ -6,12 +6,12 @@ import base64
 import re
 
 from raftchaos.kubernetes import Json
-from raftchaos.operator.kubernetes import ApiServer
+from raftchaos.operator.kubernetes import ApiServerClient
 
 WEBHOOK_SERVICE = {"name": "raftchaos-operator", "namespace": "chaos"}
 
 
-class FakeWebhookRegistry(ApiServer):
+class FakeWebhookRegistry(ApiServerClient):
     """An API server that holds one webhook and counts the writes to it."""
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class FakeWebhookRegistry(ApiServer):
     async def get(self, path: str) -> Json:
         return {"metadata": {"resourceVersion": "1"}, "webhooks": [{"name": "check", "clientConfig": self.config}]}
 
-    async def change(self, path: str, current: Json, change: Json, *, strategic: bool = False) -> Json:
+    async def merge_patch(self, path: str, current: Json, change: Json, *, strategic: bool = False) -> Json:
         assert strategic
         (webhook,) = change["webhooks"]
         self.config = {**self.config, **webhook["clientConfig"]}

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from raftchaos.json_paths import find, problem_of_path
-from raftchaos.patterns import Glob, TooLong, is_like, problem_of, search
+from raftchaos.json_paths import find_all, validate_json_path
+from raftchaos.patterns import Glob, TextTooLongError, matches_shell_pattern, search, validate_regex
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ from raftchaos.patterns import Glob, TooLong, is_like, problem_of, search
     ],
 )  # fmt: skip
 def test_what_is_wrong_with_an_expression_is_named(pattern: str, told: str) -> None:
-    problem = problem_of(pattern)
+    problem = validate_regex(pattern)
     assert told in problem if told else problem is None
 
 
@@ -37,17 +37,17 @@ def test_the_end_of_a_text_may_have_a_line_break() -> None:
 
 def test_a_text_that_is_too_long_for_a_pattern_is_not_searched_to_its_end() -> None:
     large, text = "a[ab]{900}c", "ab" * 50_000
-    with pytest.raises(TooLong, match="of which only"):
+    with pytest.raises(TextTooLongError, match="of which only"):
         search(large, text)
     assert search(large, "a" * 901 + "c" + text)
-    with pytest.raises(TooLong):
+    with pytest.raises(TextTooLongError):
         search("[ab]{900}$", text)  # the end of the part that is searched is not the end of the text
     assert not search("(a|a)+$", "a" * 50_000 + "b")
 
 
 @given(some.text("ab*?[]!-^\\é\n", max_size=8), some.text("ab[]!-^\\é\n", max_size=5))
 def test_patterns_of_a_shell_mean_what_they_mean_elsewhere(pattern: str, text: str) -> None:
-    assert is_like(pattern, text) == fnmatch.fnmatchcase(text, pattern)
+    assert matches_shell_pattern(pattern, text) == fnmatch.fnmatchcase(text, pattern)
 
 
 def test_stars_stand_for_anything() -> None:
@@ -57,9 +57,9 @@ def test_stars_stand_for_anything() -> None:
 
 def test_filters_of_json_paths_search_in_the_same_way() -> None:
     data = {"all": [{"name": "axe"}, {"name": "box"}]}
-    assert find('$.all[?match(@.name, "a.*")].name', data) == ["axe"]
-    assert find('$.all[?search(@.name, "x")].name', data) == ["axe", "box"]
-    assert find('$.all[?search(@.name, "(?=x)")]', data) == []
-    with pytest.raises(TooLong):
-        find('$[?search(@, "a[ab]{900}c")]', ["ab" * 50_000])
-    assert problem_of_path("$.a[?@.b =~ /(a|a)+$/]"), "an expression of Python"
+    assert find_all('$.all[?match(@.name, "a.*")].name', data) == ["axe"]
+    assert find_all('$.all[?search(@.name, "x")].name', data) == ["axe", "box"]
+    assert find_all('$.all[?search(@.name, "(?=x)")]', data) == []
+    with pytest.raises(TextTooLongError):
+        find_all('$[?search(@, "a[ab]{900}c")]', ["ab" * 50_000])
+    assert validate_json_path("$.a[?@.b =~ /(a|a)+$/]"), "an expression of Python"

@@ -20,10 +20,10 @@ from raftchaos.core import commands
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import DataCorrupt, UnsupportedFormat
 from raftchaos.faults.by_hand import revert_all
-from raftchaos.faults.processes.proc import process
+from raftchaos.faults.processes.proc import read_process
 from raftchaos.model.faults import FAULTS
 from raftchaos.peer.disaster import read_backup
-from raftchaos.proxy.cluster import Cluster, ClusterSpec
+from raftchaos.proxy.cluster import ClusterPortMap, ClusterSpec
 from raftchaos.records import formats, sealed
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import Format
@@ -127,7 +127,7 @@ def test_one_file_of_another_version_keeps_a_data_directory_closed(tmp_path: Pat
 
 
 def test_a_recording_of_another_version_is_not_set_aside_as_damaged(tmp_path: Path) -> None:
-    write_record(tmp_path / storage.FILE, later(formats.RECORDING), {})
+    write_record(tmp_path / storage.FILE_NAME, later(formats.RECORDING), {})
     before = contents(tmp_path)
     with pytest.raises(UnsupportedFormat):
         storage.load(tmp_path)
@@ -138,14 +138,14 @@ async def test_the_servers_of_a_proxied_cluster_in_another_version_are_not_overw
     file = tmp_path / "cluster-kafka.msgpack"
     write_record(file, later(formats.CLUSTER_SERVERS), {})
     with pytest.raises(UnsupportedFormat):
-        await Cluster.read(ClusterSpec("kafka", "127.0.0.1:19092", "127.0.0.1:19093-19095", str(file)))
+        await ClusterPortMap.load(ClusterSpec("kafka", "127.0.0.1:19092", "127.0.0.1:19093-19095", str(file)))
 
 
 def test_a_snapshot_or_command_of_an_earlier_version_is_refused() -> None:
     magic, version, *rest = msgpack.unpackb(ReplicatedState().snapshot())
     with pytest.raises(UnsupportedFormat) as snapshot_refusal:
         ReplicatedState().restore(msgpack.packb([magic, version - 1, *rest]))
-    with pytest.raises(commands.UnknownCommand) as command_refusal:
+    with pytest.raises(commands.UnknownCommandError) as command_refusal:
         commands.decode(msgpack.packb([commands.VERSION - 1, "resume", {"halts": []}]))
     assert snapshot_refusal.value.hint == command_refusal.value.hint == formats.EARLIER_BUILD_HINT
 
@@ -174,19 +174,19 @@ def test_a_peer_refuses_the_data_directory_of_an_earlier_build_and_leaves_it_unt
 def test_a_fault_in_the_undo_journal_of_an_earlier_build_can_be_reverted(old_directory: Path) -> None:
     with subprocess.Popen(["sleep", "600"]) as victim:
         try:
-            running = process(victim.pid)
+            running = read_process(victim.pid)
             assert running is not None
             victim.send_signal(signal.SIGSTOP)
             os.waitpid(victim.pid, os.WUNTRACED)
-            step = {"do": "processes.resume", "pid": running.pid, "start": running.start}
+            step = {"do": "processes.resume", "pid": running.pid, "start": running.start_ticks}
             entry = {"t": "open", "run": "old/1/0/a/1", "epoch": 0, "kind": "continuous", "plan": [step], "holder": ""}
             with (old_directory / "undo" / "journal").open("ab") as journal:
-                journal.write(sealed.record(msgpack.packb(entry)))
+                journal.write(sealed.encode_record(msgpack.packb(entry)))
 
             assert revert_all(old_directory).reverted == ("old/1/0/a/1",)
-            resumed = process(victim.pid)
+            resumed = read_process(victim.pid)
             assert resumed is not None
-            assert not resumed.stopped
+            assert not resumed.is_stopped
         finally:
             victim.kill()
 

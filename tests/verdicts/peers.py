@@ -6,13 +6,13 @@ from collections.abc import Callable, Mapping
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.agent.called_proxies import CalledProxies
-from raftchaos.agent.observer import Observer
+from raftchaos.agent.called_proxies import ProxyUsageTracker
+from raftchaos.agent.observer import SampleReporter
 from raftchaos.core.commands import UpdateProxies
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import Heard, Readings
+from raftchaos.core.judging.readings import SampleAck, SampleBatch
 from raftchaos.core.measures.cells import LOAD as OF_LOAD
-from raftchaos.core.measures.cells import Cell, Totals, Waiting, endpoint_of_load
+from raftchaos.core.measures.cells import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
@@ -35,14 +35,14 @@ class Peer:
         self.clock = SimpleNamespace(wall=lambda: self._now / 1000, boot=lambda: self._now / 1000)
         self.log = SimpleNamespace(on_applied=self._on_applied, on_change=lambda _: None, status=self._status)
         self.mailbox = SimpleNamespace(register=self._register, send=self._send)
-        self.called = CalledProxies(self._tell_called)
+        self.called = ProxyUsageTracker(self._tell_called)
         self.look: Callable[[], None]
         """To be called after each command."""
         self._asked: dict[str, tuple[ResolvedProbe, Calls]] = {}
         self._loads: dict[str, tuple[Calls, list[Answer]]] = {}
-        self._acknowledged: Heard | None = None
+        self._acknowledged: SampleAck | None = None
         me: Any = self
-        self._observer = Observer(
+        self._observer = SampleReporter(
             me,
             set_probes=self._ask,
             set_loads=self._load,
@@ -61,13 +61,13 @@ class Peer:
     def _status(self) -> Any:
         return SimpleNamespace(leader=self._cluster.leader or None, term=self._cluster.term)
 
-    def _register(self, _kind: object, heard: Callable[[str, Heard], None]) -> None:
+    def _register(self, _kind: object, heard: Callable[[str, SampleAck], None]) -> None:
         self._heard = heard
 
-    def _send(self, _leader: str, message: Readings) -> bool:
+    def _send(self, _leader: str, message: SampleBatch) -> bool:
         cluster = self._cluster
-        cluster.services.hear(cluster.now_ms, cluster.state, self.name, message.readings)
-        self._acknowledged = Heard(cluster.term, self.incarnation, message.first + len(message.readings) - 1)
+        cluster.services.on_samples(cluster.now_ms, cluster.state, self.name, message.readings)
+        self._acknowledged = SampleAck(cluster.term, self.incarnation, message.first + len(message.readings) - 1)
         return True
 
     def tell(self) -> None:
@@ -107,7 +107,7 @@ class Peer:
                 if found != "unknown":
                     status = 200 * (found == "ok")
                     answers[int(key.rpartition("/")[2])].append(answer._replace(status=status, by=self.name))
-                self._observer.answered(key, FAILURE_BY_OUTCOME[found], answer.end - answer.begin)
+                self._observer.on_probe_result(key, FAILURE_BY_OUTCOME[found], answer.end - answer.begin)
         self._now = now
         for calls, ended in self._loads.values():
             new = calls.live(now)
@@ -122,22 +122,27 @@ class Peer:
             return "unknown"
         return "ok" if self._cluster.life.state == FINE else "bad"
 
-    def second(self, cell: Cell) -> None:
+    def second(self, cell: TrafficBucket) -> None:
         """A second of its proxies' traffic ends, and one of its loads."""
-        self._observer.take(cell.encode())
-        self.called.take(cell.encode())
+        self._observer.on_bucket(cell.encode())
+        self.called.on_bucket(cell.encode())
         for key, (calls, ended) in list(self._loads.items()):
             seen, endpoint = totals(ended, calls, self._now), endpoint_of_load("users")
             ended.clear()
             counts = {"type": {OF_LOAD: seen[:2]}, "endpoint": {endpoint: seen[:2]}}
-            sent = Cell(cell.at, counts=counts, latencies={endpoint: seen.latencies}, waiting=seen.waiting)
-            self._observer.loaded(key, sent.encode())
+            sent = TrafficBucket(cell.at, counts=counts, latencies={endpoint: seen.latencies}, waiting=seen.waiting)
+            self._observer.on_load_bucket(key, sent.encode())
 
 
-def totals(ended: list[Answer], calls: Calls, now: int) -> Totals:
+def totals(ended: list[Answer], calls: Calls, now: int) -> RequestTotals:
     """What a second of requests looks like to whoever counts them."""
     latencies = LogHistogram()
     for answer in ended:
         if answer.status:
             latencies.add(answer.end - answer.begin)
-    return Totals(len(ended), sum(answer.status != 200 for answer in ended), latencies, Waiting.of(calls.waiting(now)))
+    return RequestTotals(
+        len(ended),
+        sum(answer.status != 200 for answer in ended),
+        latencies,
+        PendingRequests.from_ages(calls.waiting(now)),
+    )

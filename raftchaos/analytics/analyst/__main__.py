@@ -12,7 +12,7 @@ import os
 import signal
 from pathlib import Path
 
-from raftchaos.analytics.analyst.niceness import stand_back
+from raftchaos.analytics.analyst.niceness import lower_own_priority
 
 
 def main() -> int:
@@ -34,7 +34,7 @@ def prepare() -> None:
     if os.sched_getscheduler(0) != os.SCHED_OTHER:
         with contextlib.suppress(PermissionError):
             os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
-    stand_back()
+    lower_own_priority()
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, signal.SIG_IGN)
 

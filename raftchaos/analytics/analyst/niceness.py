@@ -16,7 +16,7 @@ from typing import Final
 NICENESS: Final = 10
 
 
-def stand_back() -> None:
+def lower_own_priority() -> None:
     """Lower the priority of the current process."""
     original_niceness = os.nice(0)
     # Raise the niceness by 1 and try to undo that, to find out whether this process may restore its priority.
@@ -24,17 +24,17 @@ def stand_back() -> None:
     with contextlib.suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, original_niceness)
         os.nice(NICENESS)
-    _set_group(0, NICENESS)
+    _set_autogroup_niceness(0, NICENESS)
 
 
-def give_way(pid: int, *, low: bool) -> None:
+def set_priority(pid: int, *, low: bool) -> None:
     """Give the analyst process `pid` low or normal priority. Does nothing if it is forbidden or the process is gone."""
     increment = NICENESS if low else 0
     with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, pid, min(19, os.nice(0) + increment))
-    _set_group(pid, increment)
+    _set_autogroup_niceness(pid, increment)
 
 
-def _set_group(pid: int, niceness: int) -> None:
+def _set_autogroup_niceness(pid: int, niceness: int) -> None:
     with contextlib.suppress(OSError):  # The kernel may not support autogroups.
         Path(f"/proc/{pid or 'self'}/autogroup").write_text(str(niceness))

@@ -9,11 +9,11 @@ from raftchaos.core.foretold import AnalystReport
 from raftchaos.records.record import Record
 
 
-class Traffic(Record, frozen=True, tag=True):
+class TrafficUpdate(Record, frozen=True, tag=True):
     """The traffic of one second, as an encoded `TrafficBucket`."""
 
-    cell: bytes
-    load: bool = False
+    bucket: bytes
+    from_load: bool = False
     """Whether the requests came from a load. Otherwise they went through the proxies."""
 
 
@@ -27,7 +27,7 @@ class ClusterEvent(Record, frozen=True, tag=True):
     error: bool = False
 
 
-class Faults(Record, frozen=True, tag=True):
+class FaultUpdate(Record, frozen=True, tag=True):
     """Faults that are active or have ended."""
 
     faults: tuple[KnownFault, ...]
@@ -35,24 +35,24 @@ class Faults(Record, frozen=True, tag=True):
     """Whether `faults` includes every active fault."""
 
 
-class Question(Record, frozen=True, tag=True):
+class Query(Record, frozen=True, tag=True):
     """A request for an analysis. The reply is a `QueryResult` or a `QueryFailure`, unless the deadline has passed."""
 
     number: int
-    until: float
+    deadline: float
     """The time on the boot clock at which the main process stops waiting for the reply."""
-    what: str
+    operation: str
     fields: dict[str, Any]
 
 
-class Answer(Record, frozen=True, tag=True):
+class QueryResult(Record, frozen=True, tag=True):
     """The result of the query with this number, as JSON."""
 
     number: int
-    found: bytes
+    body: bytes
 
 
-class Refusal(Record, frozen=True, tag=True):
+class QueryFailure(Record, frozen=True, tag=True):
     """The error that the query with this number raised."""
 
     number: int
@@ -61,7 +61,7 @@ class Refusal(Record, frozen=True, tag=True):
     hint: str | None = None
 
 
-FromMain = Traffic | ClusterEvent | Faults | Question
-ToMain = Answer | Refusal | AnalystReport
+FromMain = TrafficUpdate | ClusterEvent | FaultUpdate | Query
+ToMain = QueryResult | QueryFailure | AnalystReport
 FROM_MAIN: Final[Any] = FromMain
 TO_MAIN: Final[Any] = ToMain

@@ -10,18 +10,18 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits, logs
-from raftchaos.analytics.analyst.desk import Desk
-from raftchaos.analytics.analyst.protocol import FROM_MAIN, Answer, FromMain, Refusal
-from raftchaos.analytics.recording.readings import Machine
+from raftchaos.analytics.analyst.desk import AnalystService
+from raftchaos.analytics.analyst.protocol import FROM_MAIN, FromMain, QueryFailure, QueryResult
+from raftchaos.analytics.recording.readings import HostSampler
 from raftchaos.clock import Clock, SystemClock
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.records.frames import framed, listener
-from raftchaos.records.wire import BadFrame
+from raftchaos.records.frames import encode_frame, frame_receiver
+from raftchaos.records.wire import FrameError
 
 log = logging.getLogger("raftchaos.analytics")
 
-LOOK: Final = 1.0
-READ: Final = 10.0
+TICK_INTERVAL_SECONDS: Final = 1.0
+HOST_SAMPLE_INTERVAL_SECONDS: Final = 10.0
 
 
 def run(socket_number: int, data_dir: Path, node: str) -> int:
@@ -29,11 +29,11 @@ def run(socket_number: int, data_dir: Path, node: str) -> int:
     logs.set_up_child("analyst")
     clock = SystemClock()
     try:
-        service = Desk(data_dir, node, clock)
+        service = AnalystService(data_dir, node, clock)
         with socket.socket(fileno=socket_number) as sock:
             try:
-                serve(service, sock, clock, Machine(data_dir))
-            except BadFrame as error:
+                serve(service, sock, clock, HostSampler(data_dir))
+            except FrameError as error:
                 log.error("the analyst ends and will be replaced: %s", error)
         service.save()
     except RaftchaosError as error:
@@ -42,34 +42,34 @@ def run(socket_number: int, data_dir: Path, node: str) -> int:
     return 0
 
 
-def serve(service: Desk, sock: socket.socket, clock: Clock, sampler: Machine) -> None:
+def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: HostSampler) -> None:
     """Handle messages and run the periodic work until the connection ends."""
 
     def on_message(message: FromMain) -> None:
-        if (reply := service.take(message)) is not None:
-            sock.sendall(answered(reply))
+        if (reply := service.handle_message(message)) is not None:
+            sock.sendall(encode_reply(reply))
 
-    on_data = listener(FROM_MAIN, on_message, limits.ANALYST_MESSAGE)
+    on_data = frame_receiver(FROM_MAIN, on_message, limits.MAX_ANALYST_MESSAGE_BYTES)
     last_tick = last_sample = clock.boot()
     with contextlib.suppress(OSError):  # The main process has exited. The caller saves the recording.
         while True:
-            if select.select([sock], [], [], max(0.0, last_tick + LOOK - clock.boot()))[0]:
+            if select.select([sock], [], [], max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot()))[0]:
                 data = sock.recv(65_536)
                 if not data:
                     return
                 on_data(data)
-            if clock.boot() >= last_sample + READ:
+            if clock.boot() >= last_sample + HOST_SAMPLE_INTERVAL_SECONDS:
                 last_sample = clock.boot()
-                service.read(sampler)
-            if clock.boot() >= last_tick + LOOK:
-                sock.sendall(framed(service.look()))
+                service.sample_host(sampler)
+            if clock.boot() >= last_tick + TICK_INTERVAL_SECONDS:
+                sock.sendall(encode_frame(service.tick()))
                 last_tick = clock.boot()
 
 
-def answered(reply: Answer | Refusal) -> bytes:
+def encode_reply(reply: QueryResult | QueryFailure) -> bytes:
     """Encode a reply, or a failure in its place if it exceeds the message size limit."""
-    data = framed(reply)
-    if len(data) <= limits.ANALYST_MESSAGE:
+    data = encode_frame(reply)
+    if len(data) <= limits.MAX_ANALYST_MESSAGE_BYTES:
         return data
     message = f"found a response of {len(data)} bytes, expected a shorter range or longer steps"
-    return framed(Refusal(reply.number, UsageError.spec.code, message))
+    return encode_frame(QueryFailure(reply.number, UsageError.spec.code, message))

@@ -20,23 +20,23 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.anomalies.signal import Signal, excess
+from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 from raftchaos.model.api.analytics import AnomalyType
 
-WINDOW: Final = 120
-LEAST: Final = 30
+HISTORY_STEPS: Final = 120
+MIN_HISTORY_STEPS: Final = 30
 """The steps of history that a service needs before it can have an onset or be correlated."""
-BEYOND: Final = 6.0
-APART: Final = 24
+ONSET_Z_SCORE: Final = 6.0
+MAX_LAG_STEPS: Final = 24
 """The longest time between the onsets of linked services. An onset also expires after this many normal steps."""
-FOLLOWS: Final = 0.6
-REACHED: Final = 3
-AS_WELL: Final = 0.1
+MIN_CORRELATION: Final = 0.6
+MIN_PATH_LENGTH: Final = 3
+CORRELATION_TOLERANCE: Final = 0.1
 """Among predecessors whose correlation is this close to the best, the one with the shortest lag is chosen."""
-STEPS: Final = 60
-RENEWED: Final = 6
-SERVICES: Final = 500
+CORRELATION_STEPS: Final = 60
+BASELINE_REFRESH_STEPS: Final = 6
+MAX_SERVICES: Final = 500
 """Further services are ignored until a tracked one has been missing for all of `HISTORY_STEPS`."""
 _LAG_TOLERANCE_STEPS: Final = 2
 """Correlations are computed for the lags within this distance of the difference between two onsets."""
@@ -46,118 +46,130 @@ _RECHECK_STEPS: Final = range(3, 13)
 
 @dataclass(slots=True)
 class _Service:
-    values: deque[float] = field(default_factory=lambda: deque(maxlen=WINDOW))
-    above: int = 0
-    first: int = 0
+    values: deque[float] = field(default_factory=lambda: deque(maxlen=HISTORY_STEPS))
+    degraded_steps: int = 0
+    degraded_since: int = 0
     """The step at which the current run of degraded steps began."""
-    below: int = 0
-    missing: int = 0
+    normal_steps: int = 0
+    missing_steps: int = 0
     onset: int | None = None
-    usual: float = 0.0
+    median: float = 0.0
     spread: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Link:
-    first: str
+    predecessor: str
     lag: int
     correlation: float
 
 
-class CascadeWatch:
+class CascadeDetector:
     """Monitors many services or nodes together, in steps of `step` seconds. Each needs 30 steps of history."""
 
     def __init__(self, metric: str, step: float = 10.0) -> None:
         self.metric = metric
         self.step = step
         self._services: dict[str, _Service] = {}
-        self._now = -1
+        self._step_index = -1
 
     def update(self, time: float, degradation: Mapping[str, float]) -> Signal | None:
         """Process the step that begins at `time`. A service that is missing or NaN keeps its previous value."""
-        self._now += 1
+        self._step_index += 1
         has_new_onset = False
-        self._services = {name: service for name, service in self._services.items() if service.missing < WINDOW}
+        self._services = {
+            name: service for name, service in self._services.items() if service.missing_steps < HISTORY_STEPS
+        }
         for name in degradation.keys() - self._services.keys():
-            if len(self._services) < SERVICES:
-                self._services[name] = _Service(deque([math.nan] * min(self._now, WINDOW), maxlen=WINDOW))
+            if len(self._services) < MAX_SERVICES:
+                self._services[name] = _Service(
+                    deque([math.nan] * min(self._step_index, HISTORY_STEPS), maxlen=HISTORY_STEPS)
+                )
         for name, service in self._services.items():
             value = degradation.get(name, math.nan)
-            service.missing = service.missing + 1 if math.isnan(value) else 0
-            has_new_onset |= self._step(service, value)
+            service.missing_steps = service.missing_steps + 1 if math.isnan(value) else 0
+            has_new_onset |= self._update_service(service, value)
         has_recent_onset = any(
-            service.onset is not None and self._now - service.onset in _RECHECK_STEPS
+            service.onset is not None and self._step_index - service.onset in _RECHECK_STEPS
             for service in self._services.values()
         )
         if not (has_new_onset or has_recent_onset):
             return None
-        path, links = self._path()
-        if len(path) < REACHED:
+        path, links = self._longest_path()
+        if len(path) < MIN_PATH_LENGTH:
             return None
         return self._signal(time, path, links)
 
-    def _step(self, service: _Service, value: float) -> bool:
+    def _update_service(self, service: _Service, value: float) -> bool:
         """Add a value to a service's history, and return whether it confirms an onset."""
         history = [past_value for past_value in service.values if not math.isnan(past_value)]
         is_measured = not math.isnan(value)
         if not is_measured and history:
             value = history[-1]
         service.values.append(value)
-        if math.isnan(value) or len(history) < LEAST:
+        if math.isnan(value) or len(history) < MIN_HISTORY_STEPS:
             return False
-        if service.onset is None and service.above == 0 and (len(history) == LEAST or self._now % RENEWED == 0):
-            service.usual = float(np.median(history))
-            deviation = MAD_TO_SIGMA * float(np.median(np.abs(np.array(history) - service.usual)))
+        if (
+            service.onset is None
+            and service.degraded_steps == 0
+            and (len(history) == MIN_HISTORY_STEPS or self._step_index % BASELINE_REFRESH_STEPS == 0)
+        ):
+            service.median = float(np.median(history))
+            deviation = MAD_TO_SIGMA * float(np.median(np.abs(np.array(history) - service.median)))
             # The lower bounds keep a nearly constant history from turning every small change into an onset.
-            service.spread = max(deviation, 0.05 * abs(service.usual), 1e-3)
-        if (value - service.usual) / service.spread > BEYOND:
-            if service.above == 0:
-                service.first = self._now
+            service.spread = max(deviation, 0.05 * abs(service.median), 1e-3)
+        if (value - service.median) / service.spread > ONSET_Z_SCORE:
+            if service.degraded_steps == 0:
+                service.degraded_since = self._step_index
             # A value that was carried forward does not count, so one failure followed by silence is not an onset.
             if is_measured:
-                service.above += 1
-            service.below = 0
+                service.degraded_steps += 1
+            service.normal_steps = 0
         else:
-            service.above = 0
-            service.below += 1
-        if service.onset is not None and (service.below >= APART or self._now - service.onset >= WINDOW):
+            service.degraded_steps = 0
+            service.normal_steps += 1
+        if service.onset is not None and (
+            service.normal_steps >= MAX_LAG_STEPS or self._step_index - service.onset >= HISTORY_STEPS
+        ):
             service.onset = None
-            service.above = 0
-        if service.onset is None and service.above >= 2:
-            service.onset = service.first
+            service.degraded_steps = 0
+        if service.onset is None and service.degraded_steps >= 2:
+            service.onset = service.degraded_since
             return True
         return False
 
-    def _path(self) -> tuple[list[str], dict[str, _Link]]:
+    def _longest_path(self) -> tuple[list[str], dict[str, _Link]]:
         """Return the longest chain of linked services, and the link of each service to its predecessor."""
         onsets = sorted((service.onset, name) for name, service in self._services.items() if service.onset is not None)
         links: dict[str, _Link] = {}
         depth: dict[str, int] = {}
-        standardized = {name: self._standard(name) for _, name in onsets}
+        standardized = {name: self._standardize(name) for _, name in onsets}
         for onset, name in onsets:
             candidates = [
                 (candidate, onset - candidate_onset)
                 for candidate_onset, candidate in onsets
-                if 0 < onset - candidate_onset <= APART
+                if 0 < onset - candidate_onset <= MAX_LAG_STEPS
             ]
-            candidate_links = _links(standardized, name, candidates)
+            candidate_links = _find_links(standardized, name, candidates)
             depth[name] = 1
             if candidate_links:
                 best_correlation = max(link.correlation for link in candidate_links)
-                best_links = [link for link in candidate_links if link.correlation >= best_correlation - AS_WELL]
+                best_links = [
+                    link for link in candidate_links if link.correlation >= best_correlation - CORRELATION_TOLERANCE
+                ]
                 links[name] = min(best_links, key=lambda link: link.lag)
-                depth[name] = depth[links[name].first] + 1
+                depth[name] = depth[links[name].predecessor] + 1
         if not depth:
             return [], {}
         path = [max(depth, key=lambda name: depth[name])]
         while path[0] in links:
-            path.insert(0, links[path[0]].first)
+            path.insert(0, links[path[0]].predecessor)
         return path, links
 
-    def _standard(self, name: str) -> Floats:
+    def _standardize(self, name: str) -> Floats:
         """Return a service's robust z-scores on a signed log scale, so that large failures do not dominate."""
         service = self._services[name]
-        z_scores = (np.array(service.values) - service.usual) / service.spread
+        z_scores = (np.array(service.values) - service.median) / service.spread
         compressed: Floats = np.sign(z_scores) * np.log1p(np.abs(z_scores))
         return compressed
 
@@ -170,19 +182,21 @@ class CascadeWatch:
             "weakestCorrelation": round(min(links[name].correlation for name in path[1:]), 3),
             "services": len(path),
         }
-        since = time - (self._now - min(onsets)) * self.step
+        since = time - (self._step_index - min(onsets)) * self.step
         return Signal(
             AnomalyType.CASCADING_FAILURE,
             self.metric,
             time + self.step,
-            excess(len(path)),
+            ratio_severity(len(path)),
             evidence,
             since=since,
             affected=tuple(path),
         )
 
 
-def _links(standardized: Mapping[str, Floats], follower: str, candidates: Sequence[tuple[str, int]]) -> list[_Link]:
+def _find_links(
+    standardized: Mapping[str, Floats], follower: str, candidates: Sequence[tuple[str, int]]
+) -> list[_Link]:
     """Return a link to each candidate that `follower` is correlated with, at the lag with the highest correlation.
 
     Args:
@@ -190,18 +204,18 @@ def _links(standardized: Mapping[str, Floats], follower: str, candidates: Sequen
         follower: The service whose predecessors are sought.
         candidates: The services with an earlier onset, each with the number of steps between the two onsets.
     """
-    follower_window = standardized[follower][-STEPS:]
+    follower_window = standardized[follower][-CORRELATION_STEPS:]
     pairs = [
         (candidate, lag)
         for candidate, onset_lag in candidates
         for lag in range(max(1, onset_lag - _LAG_TOLERANCE_STEPS), onset_lag + _LAG_TOLERANCE_STEPS + 1)
-        if len(follower_window) == STEPS and len(standardized[candidate]) >= STEPS + lag
+        if len(follower_window) == CORRELATION_STEPS and len(standardized[candidate]) >= CORRELATION_STEPS + lag
     ]
     if not pairs:
         return []
 
     # Compute all Pearson correlations at once, skipping gaps. The arrays have the shape (pairs, CORRELATION_STEPS).
-    candidate_windows = np.stack([standardized[candidate][-STEPS - lag : -lag] for candidate, lag in pairs])
+    candidate_windows = np.stack([standardized[candidate][-CORRELATION_STEPS - lag : -lag] for candidate, lag in pairs])
     valid = ~(np.isnan(candidate_windows) | np.isnan(follower_window))
     count = np.maximum(valid.sum(axis=1, keepdims=True), 1)
     x = np.where(valid, candidate_windows, 0.0)
@@ -214,7 +228,7 @@ def _links(standardized: Mapping[str, Floats], follower: str, candidates: Sequen
     best: dict[str, _Link] = {}
     valid_steps = valid.sum(axis=1).tolist()
     for (candidate, lag), correlation, steps in zip(pairs, correlations.tolist(), valid_steps, strict=True):
-        is_link = steps >= LEAST and correlation >= FOLLOWS
+        is_link = steps >= MIN_HISTORY_STEPS and correlation >= MIN_CORRELATION
         if is_link and (candidate not in best or correlation > best[candidate].correlation):
             best[candidate] = _Link(candidate, lag, correlation)
     return list(best.values())

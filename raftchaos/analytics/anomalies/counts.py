@@ -16,44 +16,44 @@ from typing import Final, NamedTuple
 
 from scipy.special import betainc, gammainc, gammaincc
 
-from raftchaos.analytics.anomalies.signal import Signal, excess
+from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
-SPIKE_SUMS: Final = (1, 2, 5, 15)
-QUIET_SUMS: Final = (1, 2, 5, 15, 30, 60)
+SPIKE_WINDOW_MINUTES: Final = (1, 2, 5, 15)
+WINDOW_MINUTES: Final = (1, 2, 5, 15, 30, 60)
 _FIRST_DAY_WINDOW_MINUTES: Final = (1, 2)
-SPIKE_LINE: Final = 2e-5
+SPIKE_P_VALUE: Final = 2e-5
 """The p-value below which a window is a spike."""
-QUIET_LINE: Final = 1e-5
+QUIET_P_VALUE: Final = 1e-5
 """The p-value below which a window is unexpectedly quiet."""
-NOW_LINE: Final = 1e-3
+STILL_QUIET_P_VALUE: Final = 1e-3
 """A quiet period is still going on if the p-value of the latest minutes is below this."""
 _CURRENT_MINUTES: Final = 3
 """The most recent minutes, which show whether the anomaly in a longer window is still going on."""
-LEAST: Final = 60
-LEAST_EVENTS: Final = 10
+WARMUP_MINUTES: Final = 60
+MIN_SPIKE_EVENTS: Final = 10
 """Fewer events are never a spike, however rare they are."""
-BINS: Final = 96
+PROFILE_BINS: Final = 96
 """The daily profile has one bin per quarter hour."""
 _BIN_MINUTES: Final = 15
 _BIN_SECONDS: Final = 900
 DAY_MINUTES: Final = 1_440
 LEVEL_MINUTES: Final = 120.0
 """The time constant of the level's exponentially weighted average."""
-FIRST_LEVEL_MINUTES: Final = 30.0
+FIRST_DAY_LEVEL_MINUTES: Final = 30.0
 """The time constant on the first day, when there is no profile and the level must follow the time of day."""
 PROFILE_DAYS: Final = 7.0
 """The time constant of the profile."""
-SPREAD_MINUTES: Final = 1_440.0
+DISPERSION_MINUTES: Final = 1_440.0
 """The time constant of the dispersions."""
-POISSON: Final = 1e-4
+MIN_OVERDISPERSION: Final = 1e-4
 """If α times the mean is smaller, the Poisson distribution is used. The incomplete beta would lose precision."""
-BOTH_SIDES: Final = 0.6
+INTERPOLATION_VARIANCE_FACTOR: Final = 0.6
 """Interpolating between two bins of the profile typically leaves this fraction of one bin's variance."""
-CAUTION: Final = 1.1
+DISPERSION_SAFETY_FACTOR: Final = 1.1
 """Estimated dispersions are multiplied by this, since real tails are heavier than the negative binomial's."""
-BEYOND: Final = 4.0
+CLIP_DEVIATIONS: Final = 4.0
 """Counts are clipped at this many standard deviations before they are learned."""
 _MAX_SQUARED_Z_SCORE: Final = 25
 """A window that is more than five standard deviations off does not update its dispersion."""
@@ -65,14 +65,14 @@ def upper_tail(count: float, mean: float, alpha: float) -> float:
     """Return P(N >= count) for a negative binomial with the variance mean + alpha * mean² (Poisson if alpha is 0)."""
     if count <= 0:
         return 1.0
-    if alpha * mean < POISSON:
+    if alpha * mean < MIN_OVERDISPERSION:
         return float(gammainc(count, mean))
     return float(betainc(count, 1 / alpha, alpha * mean / (1 + alpha * mean)))
 
 
 def lower_tail(count: float, mean: float, alpha: float) -> float:
     """Return P(N <= count) for the same distribution as `upper_tail`."""
-    if alpha * mean < POISSON:
+    if alpha * mean < MIN_OVERDISPERSION:
         return float(gammaincc(count + 1, mean))
     return float(betainc(1 / alpha, count + 1, 1 / (1 + alpha * mean)))
 
@@ -88,7 +88,7 @@ class _CountWindow(NamedTuple):
     expected: float
 
 
-class CountWatch:
+class CountDetector:
     """Monitors the count of one kind of event, minute by minute.
 
     It needs an hour of history. During the first day it detects only spikes, in windows of one and two minutes.
@@ -97,15 +97,15 @@ class CountWatch:
     def __init__(self, metric: str) -> None:
         self.metric = metric
         self._minutes = 0
-        self._profile = [0.0] * BINS
-        self._days_observed = [0.0] * BINS
-        self._counts: deque[float] = deque(maxlen=max(QUIET_SUMS))
-        self._means: deque[float] = deque(maxlen=max(QUIET_SUMS))
+        self._profile = [0.0] * PROFILE_BINS
+        self._days_observed = [0.0] * PROFILE_BINS
+        self._counts: deque[float] = deque(maxlen=max(WINDOW_MINUTES))
+        self._means: deque[float] = deque(maxlen=max(WINDOW_MINUTES))
         # The level is the ratio of these two exponentially weighted sums.
         self._count_sum = 0.0
         self._profile_sum = 0.0
         # For each window length, the weighted sums of the variance beyond Poisson's and of the squared mean.
-        self._moments = dict.fromkeys(QUIET_SUMS, (0.0, 0.0))
+        self._moments = dict.fromkeys(WINDOW_MINUTES, (0.0, 0.0))
 
     def update(self, time: float, count: float) -> Signal | None:
         """Process the minute that begins at `time`. A minute that was not recorded (NaN) is ignored."""
@@ -114,7 +114,7 @@ class CountWatch:
         mean = self.expected(time)
         self._counts.append(count)
         self._means.append(mean)
-        signal = self._test_windows(time) if self._minutes >= LEAST else None
+        signal = self._test_windows(time) if self._minutes >= WARMUP_MINUTES else None
         self._learn(time, count, mean)
         return signal
 
@@ -123,18 +123,18 @@ class CountWatch:
         level = self._count_sum / self._profile_sum if self._profile_sum > 0 else 1.0
         return max(level * self._profile_at(time), _MIN_MEAN)
 
-    def alpha(self, length: int) -> float:
+    def dispersion(self, length: int) -> float:
         """Return α for sums of `length` minutes: the method-of-moments estimate times a safety factor."""
         extra_variance, squared_mean = self._moments[length]
-        return CAUTION * max(0.0, extra_variance / squared_mean) if squared_mean > 0 else 0.0
+        return DISPERSION_SAFETY_FACTOR * max(0.0, extra_variance / squared_mean) if squared_mean > 0 else 0.0
 
     def _profile_variance(self, time: float) -> float:
         """Return the relative variance of the profile at `time`, which averages 15 minutes of each observed day."""
-        days = min(self._days_observed[int(time // _BIN_SECONDS) % BINS], PROFILE_DAYS)
+        days = min(self._days_observed[int(time // _BIN_SECONDS) % PROFILE_BINS], PROFILE_DAYS)
         if self._minutes < DAY_MINUTES or not days:
             return 0.0
         bin_mean = _BIN_MINUTES * self.expected(time)
-        return BOTH_SIDES * (1 / bin_mean + self.alpha(_BIN_MINUTES)) / days
+        return INTERPOLATION_VARIANCE_FACTOR * (1 / bin_mean + self.dispersion(_BIN_MINUTES)) / days
 
     def _profile_at(self, time: float) -> float:
         """Return the profile at `time`, interpolated linearly between bin centers. It is 1 during the first day."""
@@ -143,8 +143,8 @@ class CountWatch:
         position = time / _BIN_SECONDS - 0.5
         whole_bins = math.floor(position)
         fraction = position - whole_bins
-        earlier_bin = whole_bins % BINS
-        later_bin = (whole_bins + 1) % BINS
+        earlier_bin = whole_bins % PROFILE_BINS
+        later_bin = (whole_bins + 1) % PROFILE_BINS
         if not (self._days_observed[earlier_bin] and self._days_observed[later_bin]):
             return max(self._profile[earlier_bin], self._profile[later_bin], _MIN_MEAN)
         return max((1 - fraction) * self._profile[earlier_bin] + fraction * self._profile[later_bin], _MIN_MEAN)
@@ -155,21 +155,21 @@ class CountWatch:
         means = list(self._means)
         has_profile = self._minutes >= DAY_MINUTES
         profile_variance = self._profile_variance(time)
-        lengths = QUIET_SUMS if has_profile else _FIRST_DAY_WINDOW_MINUTES
+        lengths = WINDOW_MINUTES if has_profile else _FIRST_DAY_WINDOW_MINUTES
         best: _CountWindow | None = None
         for length in lengths:
             if length > len(counts):
                 break
             total = math.fsum(counts[-length:])
             mean = math.fsum(means[-length:])
-            alpha = self.alpha(length) + profile_variance * min(1.0, _BIN_MINUTES / length)
+            alpha = self.dispersion(length) + profile_variance * min(1.0, _BIN_MINUTES / length)
             z_score = (total - mean) / math.sqrt(mean + alpha * mean * mean)
-            if z_score > 2 and length in SPIKE_SUMS and total >= LEAST_EVENTS:
+            if z_score > 2 and length in SPIKE_WINDOW_MINUTES and total >= MIN_SPIKE_EVENTS:
                 anomaly_type = AnomalyType.EVENT_SPIKE
-                relative_p_value = upper_tail(total, mean, alpha) / SPIKE_LINE
+                relative_p_value = upper_tail(total, mean, alpha) / SPIKE_P_VALUE
             elif z_score < -1 and has_profile:
                 anomaly_type = AnomalyType.UNEXPECTED_QUIET
-                relative_p_value = lower_tail(total, mean, alpha) / QUIET_LINE
+                relative_p_value = lower_tail(total, mean, alpha) / QUIET_P_VALUE
             else:
                 continue
             is_most_significant = relative_p_value < (1 if best is None else best.relative_p_value)
@@ -189,7 +189,7 @@ class CountWatch:
         if relative_deviation > 0:
             return current_deviation >= relative_deviation / 2
         return current_deviation <= relative_deviation / 2 and (
-            length <= _CURRENT_MINUTES or lower_tail(count, mean, self.alpha(2)) < NOW_LINE
+            length <= _CURRENT_MINUTES or lower_tail(count, mean, self.dispersion(2)) < STILL_QUIET_P_VALUE
         )
 
     def _signal(self, time: float, window: _CountWindow) -> Signal:
@@ -198,24 +198,28 @@ class CountWatch:
             "count": window.total,
             "expected": round(window.expected, 3),
             "minutes": window.minutes,
-            "probability": window.relative_p_value * (SPIKE_LINE if is_spike else QUIET_LINE),
-            "dispersion": round(self.alpha(window.minutes), 5),
+            "probability": window.relative_p_value * (SPIKE_P_VALUE if is_spike else QUIET_P_VALUE),
+            "dispersion": round(self.dispersion(window.minutes), 5),
         }
         ratio = window.total / window.expected
-        severity = excess(ratio) if is_spike else 1 - ratio
+        severity = ratio_severity(ratio) if is_spike else 1 - ratio
         since = time - (window.minutes - 1) * MINUTE
         return Signal(window.type, self.metric, time + MINUTE, severity, evidence, since=since)
 
     def _learn(self, time: float, count: float, mean: float) -> None:
         """Update the level and the profile with the clipped count, and the dispersions if the count is normal."""
-        is_warming_up = self._minutes < LEAST
-        deviation = math.sqrt(mean + self.alpha(1) * mean * mean)
-        is_normal = is_warming_up or abs(count - mean) <= BEYOND * max(deviation, 1.0)
-        clipped = count if is_warming_up else min(max(count, mean - BEYOND * deviation), mean + BEYOND * deviation)
-        if is_normal and self._minutes >= LEAST // 2:
+        is_warming_up = self._minutes < WARMUP_MINUTES
+        deviation = math.sqrt(mean + self.dispersion(1) * mean * mean)
+        is_normal = is_warming_up or abs(count - mean) <= CLIP_DEVIATIONS * max(deviation, 1.0)
+        clipped = (
+            count
+            if is_warming_up
+            else min(max(count, mean - CLIP_DEVIATIONS * deviation), mean + CLIP_DEVIATIONS * deviation)
+        )
+        if is_normal and self._minutes >= WARMUP_MINUTES // 2:
             self._learn_dispersions()
 
-        bin_index = int(time // _BIN_SECONDS) % BINS
+        bin_index = int(time // _BIN_SECONDS) % PROFILE_BINS
         self._days_observed[bin_index] += 1 / _BIN_MINUTES
         # After the first day, an abnormal minute gets only the small weight that it would have in a complete profile.
         days = PROFILE_DAYS
@@ -228,21 +232,21 @@ class CountWatch:
         if self._minutes == DAY_MINUTES:
             # From now on the level is relative to the profile, so its history is no longer valid.
             self._count_sum = self._profile_sum = 0.0
-        decay = 1 - 1 / (LEVEL_MINUTES if self._minutes >= DAY_MINUTES else FIRST_LEVEL_MINUTES)
+        decay = 1 - 1 / (LEVEL_MINUTES if self._minutes >= DAY_MINUTES else FIRST_DAY_LEVEL_MINUTES)
         self._count_sum = self._count_sum * decay + clipped
         self._profile_sum = self._profile_sum * decay + self._profile_at(time)
 
     def _learn_dispersions(self) -> None:
         counts = list(self._counts)
         means = list(self._means)
-        decay = 1 - 1 / SPREAD_MINUTES
-        for length in QUIET_SUMS:
+        decay = 1 - 1 / DISPERSION_MINUTES
+        for length in WINDOW_MINUTES:
             if length > len(counts):
                 break
             total = math.fsum(counts[-length:])
             mean = math.fsum(means[-length:])
             difference = total - mean
-            if difference * difference > _MAX_SQUARED_Z_SCORE * (mean + (self.alpha(length) + 1e-3) * mean * mean):
+            if difference * difference > _MAX_SQUARED_Z_SCORE * (mean + (self.dispersion(length) + 1e-3) * mean * mean):
                 continue
             extra_variance, squared_mean = self._moments[length]
             self._moments[length] = (

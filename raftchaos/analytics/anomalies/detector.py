@@ -21,39 +21,39 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.anomalies.memory import DAY, WEEK, Ordered, SeasonalMedian
-from raftchaos.analytics.anomalies.surprise import MEMORY, TailSurprise
-from raftchaos.analytics.series import LARGEST, Floats
+from raftchaos.analytics.anomalies.memory import DAY, WEEK, SeasonalMedian, SortedWindow
+from raftchaos.analytics.anomalies.surprise import DEFAULT_HISTORY_SIZE, TailSurprise
+from raftchaos.analytics.series import MAX_MAGNITUDE, Floats
 
-ALARM: Final = 0.5
+ALARM_SCORE: Final = 0.5
 """A score of at least this value is an alarm."""
-HELD: Final = 0.4999
+SUPPRESSED_SCORE: Final = 0.4999
 """The score of a reading that would be an alarm, but comes too soon after another."""
 _NORMAL_90_PERCENT_RANGE: Final = 3.3
 """The distance from the 5% to the 95% quantile of a normal distribution, in standard deviations."""
 
 
 @dataclass(frozen=True, slots=True)
-class Recipe:
+class DetectorConfig:
     """The parameters of the detector. The defaults suit every series; other values exist for benchmarks."""
 
-    line: float = 3.9
+    threshold: float = 3.9
     """The sum of surprises that raises an alarm."""
-    quiet_rows: int = 60
+    cooldown_readings: int = 60
     """The number of readings after an alarm during which no other is raised."""
-    lift: float = 0.35
+    threshold_boost: float = 0.35
     """The fraction by which an alarm raises the threshold."""
-    lift_rows: float = 300.0
+    boost_decay_readings: float = 300.0
     """The number of readings in which that increase decays to 1/e."""
-    memory: int = MEMORY
+    history_size: int = DEFAULT_HISTORY_SIZE
     """The number of past readings that are kept."""
-    means: tuple[int, ...] = (2, 4, 8)
+    residual_windows: tuple[int, ...] = (2, 4, 8)
     """The numbers of seasonal residuals to average."""
-    lengths: tuple[int, ...] = (2, 3)
+    subsequence_lengths: tuple[int, ...] = (2, 3)
     """The lengths of the subsequences that are compared with earlier ones."""
 
 
-class Parts(NamedTuple):
+class Surprises(NamedTuple):
     """The three surprises of a reading."""
 
     season: float
@@ -61,7 +61,7 @@ class Parts(NamedTuple):
     novelty: float
 
 
-class Deviation:
+class SeasonalResidual:
     """Computes the difference between a reading and the seasonal median for its time.
 
     The daily median covers this quarter hour and the two adjacent ones, with the last 30 readings of each. The weekly
@@ -69,68 +69,68 @@ class Deviation:
     readings is at least 10% smaller. The residual is 0 until the daily median has 12 readings.
     """
 
-    ERROR_ROWS = 2_000
-    BETTER = 0.9
+    ERROR_DECAY_READINGS = 2_000
+    MAX_WEEKLY_ERROR_RATIO = 0.9
 
     def __init__(self) -> None:
-        self._day = SeasonalMedian(DAY, bins=96, bin_capacity=30)
-        self._week = SeasonalMedian(WEEK, bins=168, bin_capacity=48, min_readings=24)
+        self._daily = SeasonalMedian(DAY, bins=96, bin_capacity=30)
+        self._weekly = SeasonalMedian(WEEK, bins=168, bin_capacity=48, min_readings=24)
         # The exponentially weighted absolute errors of the daily and the weekly median.
         self._errors = [0.0, 0.0]
 
     def __call__(self, time: float, value: float) -> float:
         """Return the residual of a reading, and add the reading to the history."""
-        daily_median = self._day.expected(time)
-        weekly_median = self._week.expected(time)
-        self._day.learn(time, value)
-        self._week.learn(time, value)
+        daily_median = self._daily.expected(time)
+        weekly_median = self._weekly.expected(time)
+        self._daily.learn(time, value)
+        self._weekly.learn(time, value)
         if daily_median is None:
             return 0.0
         if weekly_median is None:
             return value - daily_median
         errors = self._errors
-        use_weekly = errors[1] < self.BETTER * errors[0]
-        errors[0] += abs(value - daily_median) - errors[0] / self.ERROR_ROWS
-        errors[1] += abs(value - weekly_median) - errors[1] / self.ERROR_ROWS
+        use_weekly = errors[1] < self.MAX_WEEKLY_ERROR_RATIO * errors[0]
+        errors[0] += abs(value - daily_median) - errors[0] / self.ERROR_DECAY_READINGS
+        errors[1] += abs(value - weekly_median) - errors[1] / self.ERROR_DECAY_READINGS
         return value - (weekly_median if use_weekly else daily_median)
 
 
-class Scale:
+class RobustScaler:
     """Standardizes readings by their median and by the distance between their 5% and 95% quantiles."""
 
     def __init__(self, history_size: int) -> None:
-        self._past = Ordered(history_size)
+        self._history = SortedWindow(history_size)
 
     def __call__(self, value: float) -> float:
         """Add a reading to the history, and return it standardized."""
-        self._past.add(value)
-        values = self._past.values
+        self._history.add(value)
+        values = self._history.values
         count = len(values)
         difference = value - values[count // 2]
         spread = (values[int(count * 0.95)] - values[int(count * 0.05)]) / _NORMAL_90_PERCENT_RANGE
         if spread > 0:
-            return min(max(difference / spread, -LARGEST), LARGEST)
+            return min(max(difference / spread, -MAX_MAGNITUDE), MAX_MAGNITUDE)
         return math.copysign(1.0, difference) if difference else 0.0
 
 
-class Neighbours:
+class NearestNeighborDistance:
     """Computes the Euclidean distance from the last k values to the most similar earlier k, for several k.
 
     This is the left matrix profile of the stream, without z-normalization.
     """
 
-    _SPARE = 1_024  # Extra capacity, so that the history rarely has to be shifted.
+    _SPARE_CAPACITY = 1_024  # Extra capacity, so that the history rarely has to be shifted.
 
     def __init__(self, history_size: int, lengths: tuple[int, ...]) -> None:
-        self._memory = history_size
+        self._history_size = history_size
         self._lengths = lengths
         self._longest = max(lengths)
-        self._past = np.zeros(64)
+        self._history = np.zeros(64)
         self._count = 0
         self._squares: deque[Floats] = deque(maxlen=max(lengths))
         # Reusable rows for the squares and their sum, since allocation is slow.
-        self._space = np.empty((max(lengths) + 1, 0))
-        self._turn = 0
+        self._scratch = np.empty((max(lengths) + 1, 0))
+        self._scratch_row = 0
 
     def __call__(self, value: float) -> list[float]:
         """Add a value, and return the distance divided by √k for each k. It is 0 while the history is too short.
@@ -138,15 +138,15 @@ class Neighbours:
         Each value is compared with the history only once. The squared distance between two subsequences is the squared
         difference of their last values plus the terms that were computed for the preceding values.
         """
-        self._make_room()
-        history = self._past
+        self._ensure_capacity()
+        history = self._history
         position = self._count
         history[position] = value
         self._count += 1
         longest = self._longest
-        squares = self._differences(history[max(0, position - self._memory) : position], value)
+        squares = self._squared_differences(history[max(0, position - self._history_size) : position], value)
         # This count is for length 1. Longer subsequences must not overlap the newest one.
-        candidate_count = position - max(longest - 1, position - self._memory)
+        candidate_count = position - max(longest - 1, position - self._history_size)
         distances = []
         total = squares
         for length, terms in enumerate(self._squares, 1):
@@ -155,32 +155,32 @@ class Neighbours:
             if count <= 0:
                 break
             terms = terms[stop - count : stop]
-            total = terms if length == 1 else np.add(total[:count], terms, out=self._space[longest, :count])
+            total = terms if length == 1 else np.add(total[:count], terms, out=self._scratch[longest, :count])
             if length in self._lengths:
                 # This takes a third of the time of min().
                 distances.append(math.sqrt(total.item(total.argmin()) / length))
         return distances + [0.0] * (len(self._lengths) - len(distances))
 
-    def _differences(self, history: Floats, value: float) -> Floats:
+    def _squared_differences(self, history: Floats, value: float) -> Floats:
         """Return the squared differences between `value` and each earlier value, and keep them for later calls."""
         count = len(history)
-        if self._space.shape[1] < count:
-            self._space = np.empty((len(self._space), min(2 * count, self._memory)))
-        self._turn = (self._turn + 1) % self._longest
-        squares = np.subtract(history, value, out=self._space[self._turn, :count])
+        if self._scratch.shape[1] < count:
+            self._scratch = np.empty((len(self._scratch), min(2 * count, self._history_size)))
+        self._scratch_row = (self._scratch_row + 1) % self._longest
+        squares = np.subtract(history, value, out=self._scratch[self._scratch_row, :count])
         squares *= squares
         self._squares.appendleft(squares)
         return squares
 
-    def _make_room(self) -> None:
-        if self._count < len(self._past):
+    def _ensure_capacity(self) -> None:
+        if self._count < len(self._history):
             return
-        needed = self._memory + self._longest
-        if self._count < needed + self._SPARE:
-            growth = min(self._count, needed + self._SPARE - self._count)
-            self._past = np.concatenate([self._past, np.zeros(growth)])
+        needed = self._history_size + self._longest
+        if self._count < needed + self._SPARE_CAPACITY:
+            growth = min(self._count, needed + self._SPARE_CAPACITY - self._count)
+            self._history = np.concatenate([self._history, np.zeros(growth)])
         else:
-            self._past[:needed] = self._past[-needed:].copy()
+            self._history[:needed] = self._history[-needed:].copy()
             self._count = needed
 
 
@@ -191,23 +191,23 @@ class Detector:
     and B is the boost that recent alarms added to the threshold. It depends only on the reading and its predecessors.
     """
 
-    def __init__(self, config: Recipe | None = None) -> None:
-        self._recipe = config or Recipe()
-        history_size = self._recipe.memory
-        windows = self._recipe.means
-        lengths = self._recipe.lengths
-        self._deviation = Deviation()
-        self._last: deque[float] = deque(maxlen=max(windows))
-        self._season = [(k, TailSurprise(history_size)) for k in windows]
-        self._range = TailSurprise(history_size)
+    def __init__(self, config: DetectorConfig | None = None) -> None:
+        self._config = config or DetectorConfig()
+        history_size = self._config.history_size
+        windows = self._config.residual_windows
+        lengths = self._config.subsequence_lengths
+        self._residual = SeasonalResidual()
+        self._recent_residuals: deque[float] = deque(maxlen=max(windows))
+        self._season_tails = [(k, TailSurprise(history_size)) for k in windows]
+        self._range_tail = TailSurprise(history_size)
         self._low = math.inf
         self._high = -math.inf
-        self._scale = Scale(history_size)
-        self._neighbours = Neighbours(history_size, lengths)
-        self._novelty = [TailSurprise(history_size) for _ in lengths]
-        self._lift = 0.0
-        self._since = self._recipe.quiet_rows
-        self.parts = Parts(0.0, 0.0, 0.0)
+        self._scaler = RobustScaler(history_size)
+        self._neighbor_distance = NearestNeighborDistance(history_size, lengths)
+        self._novelty_tails = [TailSurprise(history_size) for _ in lengths]
+        self._boost = 0.0
+        self._readings_since_alarm = self._config.cooldown_readings
+        self.surprises = Surprises(0.0, 0.0, 0.0)
         """The surprises of the last reading."""
 
     def update(self, time: float, value: float) -> float:
@@ -216,40 +216,42 @@ class Detector:
         A reading that is NaN or infinite scores 0 and is not added to the history.
         """
         if not math.isfinite(value):
-            self.parts = Parts(0.0, 0.0, 0.0)
+            self.surprises = Surprises(0.0, 0.0, 0.0)
             return 0.0
-        value = min(max(value, -LARGEST), LARGEST)
-        self.parts = Parts(self._season_of(time, value), self._range_of(value), self._novelty_of(value))
-        config = self._recipe
-        self._lift *= math.exp(-1 / config.lift_rows)
-        self._since += 1
-        score: float = 1 - 0.5 ** (max(sum(self.parts) - self._lift, 0.0) / config.line)
-        if score < ALARM:
-            return min(score, HELD)
-        if self._since <= config.quiet_rows:
-            return HELD
-        self._lift += config.lift * config.line
-        self._since = 0
+        value = min(max(value, -MAX_MAGNITUDE), MAX_MAGNITUDE)
+        self.surprises = Surprises(
+            self._season_surprise(time, value), self._range_surprise(value), self._novelty_surprise(value)
+        )
+        config = self._config
+        self._boost *= math.exp(-1 / config.boost_decay_readings)
+        self._readings_since_alarm += 1
+        score: float = 1 - 0.5 ** (max(sum(self.surprises) - self._boost, 0.0) / config.threshold)
+        if score < ALARM_SCORE:
+            return min(score, SUPPRESSED_SCORE)
+        if self._readings_since_alarm <= config.cooldown_readings:
+            return SUPPRESSED_SCORE
+        self._boost += config.threshold_boost * config.threshold
+        self._readings_since_alarm = 0
         return score
 
-    def _season_of(self, time: float, value: float) -> float:
-        self._last.append(self._deviation(time, value))
-        residuals = list(self._last)
+    def _season_surprise(self, time: float, value: float) -> float:
+        self._recent_residuals.append(self._residual(time, value))
+        residuals = list(self._recent_residuals)
         total = 0.0
-        for window, tail in self._season:
+        for window, tail in self._season_tails:
             recent = residuals[-window:]
             total += tail(abs(sum(recent)) / len(recent))
-        return total / len(self._season)
+        return total / len(self._season_tails)
 
-    def _range_of(self, value: float) -> float:
+    def _range_surprise(self, value: float) -> float:
         if self._low <= value <= self._high:
-            return self._range(0.0)
+            return self._range_tail(0.0)
         overshoot = max(value - self._high, self._low - value) if self._high >= self._low else 0.0
         self._low = min(self._low, value)
         self._high = max(self._high, value)
-        return self._range(overshoot)
+        return self._range_tail(overshoot)
 
-    def _novelty_of(self, value: float) -> float:
-        pairs = zip(self._novelty, self._neighbours(self._scale(value)), strict=True)
+    def _novelty_surprise(self, value: float) -> float:
+        pairs = zip(self._novelty_tails, self._neighbor_distance(self._scaler(value)), strict=True)
         surprises = [tail(distance) for tail, distance in pairs]
         return sum(surprises) / len(surprises)

@@ -17,29 +17,29 @@ from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
-SUMS: Final = (1, 5, 15)
-NOW: Final = 3
+WINDOW_MINUTES: Final = (1, 5, 15)
+CURRENT_MINUTES: Final = 3
 """The most recent minutes, which show whether the errors in a longer window are still going on."""
-LINE: Final = 1e-6
+P_VALUE_THRESHOLD: Final = 1e-6
 """The p-value below which the error rate is higher than usual."""
-LEAST_SHARE: Final = 0.01
+MIN_REPORTED_RATE: Final = 0.01
 """A lower error rate is never reported, however unusual it is."""
-BOUND: Final = 0.1
+MAX_ACCEPTABLE_RATE: Final = 0.1
 """A higher error rate is reported even if it is usual."""
-BOUND_LINE: Final = 1e-3
+LIMIT_P_VALUE_THRESHOLD: Final = 1e-3
 """The p-value below which the error rate is higher than `MAX_ACCEPTABLE_RATE`."""
-LEAST: Final = 30
+WARMUP_MINUTES: Final = 30
 """The history needed for a comparison with the usual rate. The fixed limit applies from the first minute."""
-BASE_MINUTES: Final = 1_440.0
+BASELINE_MINUTES: Final = 1_440.0
 """The time constant of the exponentially weighted baseline."""
-FLOOR: Final = 1e-4
+MIN_USUAL_RATE: Final = 1e-4
 _ANOMALOUS_MINUTE_WEIGHT: Final = 0.1
 """Anomalous minutes still affect the baseline a little, so that a permanent change eventually becomes usual."""
 _MAX_CHI_SQUARED_FACTOR: Final = 25
 """A minute adds at most this multiple of the design effect to its estimate, which is five standard deviations."""
 
 
-def at_least(errors: float, requests: float, rate: float) -> float:
+def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
     """Return P(Binomial(requests, rate) >= errors). The incomplete beta function allows fractional counts."""
     if errors <= 0:
         return 1.0
@@ -62,7 +62,7 @@ class _ErrorWindow(NamedTuple):
     """The p-value of the comparison with the usual rate."""
 
 
-class ErrorWatch:
+class ErrorRateDetector:
     """Monitors the error rate minute by minute.
 
     The comparison with the usual rate needs 30 minutes of history, and the one with the fixed limit needs none.
@@ -70,7 +70,7 @@ class ErrorWatch:
 
     def __init__(self, metric: str) -> None:
         self.metric = metric
-        self._recent: deque[tuple[float, float]] = deque(maxlen=max(SUMS))
+        self._recent: deque[tuple[float, float]] = deque(maxlen=max(WINDOW_MINUTES))
         # These four are exponentially weighted sums.
         self._errors = 0.0
         self._requests = 0.0
@@ -84,20 +84,20 @@ class ErrorWatch:
             return None
         self._recent.append((errors, requests))
         # A few requests before a fault say nothing about the usual rate.
-        usual_rate = self.usual() if self._minutes >= LEAST else FLOOR
-        windows = [self._test_window(minutes, usual_rate) for minutes in SUMS if minutes <= len(self._recent)]
+        usual_rate = self.usual_rate() if self._minutes >= WARMUP_MINUTES else MIN_USUAL_RATE
+        windows = [self._test_window(minutes, usual_rate) for minutes in WINDOW_MINUTES if minutes <= len(self._recent)]
         significant = [window for window in windows if window.relative_p_value < 1]
         self._learn(errors, requests, is_normal=not significant)
         if not significant:
             return None
         return self._signal(time, min(significant, key=lambda window: window.relative_p_value), usual_rate)
 
-    def usual(self) -> float:
+    def usual_rate(self) -> float:
         """Return the error rate of about the last day, but at least `MIN_USUAL_RATE`."""
         # The half error and the extra request are the Jeffreys prior.
-        return max(FLOOR, (self._errors + 0.5) / (self._requests + 1)) if self._minutes else FLOOR
+        return max(MIN_USUAL_RATE, (self._errors + 0.5) / (self._requests + 1)) if self._minutes else MIN_USUAL_RATE
 
-    def effect(self) -> float:
+    def design_effect(self) -> float:
         """Return the variance of the errors in normal minutes, relative to that of independent errors."""
         return max(1.0, self._chi_squared / self._chi_squared_weight) if self._chi_squared_weight > 0 else 1.0
 
@@ -106,19 +106,19 @@ class ErrorWatch:
         recent = list(self._recent)
         errors, requests = _sums(recent[-minutes:])
         rate = errors / requests
-        current_errors, current_requests = _sums(recent[-min(minutes, NOW) :])
+        current_errors, current_requests = _sums(recent[-min(minutes, CURRENT_MINUTES) :])
         current_rate = current_errors / current_requests
 
         # In both tests, the errors are over once the latest minutes show less than half of the window's increase.
         p_value = 1.0
-        is_elevated = self._minutes >= LEAST and rate >= LEAST_SHARE and rate > usual_rate
+        is_elevated = self._minutes >= WARMUP_MINUTES and rate >= MIN_REPORTED_RATE and rate > usual_rate
         if is_elevated and current_rate - usual_rate >= (rate - usual_rate) / 2:
-            design_effect = self.effect()
-            p_value = at_least(errors / design_effect, requests / design_effect, usual_rate)
+            design_effect = self.design_effect()
+            p_value = binomial_upper_tail(errors / design_effect, requests / design_effect, usual_rate)
         limit_p_value = 1.0
-        if rate > BOUND and current_rate >= rate / 2:
-            limit_p_value = at_least(errors, requests, BOUND)
-        relative_p_value = min(p_value / LINE, limit_p_value / BOUND_LINE)
+        if rate > MAX_ACCEPTABLE_RATE and current_rate >= rate / 2:
+            limit_p_value = binomial_upper_tail(errors, requests, MAX_ACCEPTABLE_RATE)
+        relative_p_value = min(p_value / P_VALUE_THRESHOLD, limit_p_value / LIMIT_P_VALUE_THRESHOLD)
         return _ErrorWindow(relative_p_value, minutes, errors, requests, min(p_value, 1.0))
 
     def _signal(self, time: float, window: _ErrorWindow, usual_rate: float) -> Signal:
@@ -138,13 +138,15 @@ class ErrorWatch:
     def _learn(self, errors: float, requests: float, *, is_normal: bool) -> None:
         """Update the usual rate with a minute, and the design effect too if the minute was normal."""
         weight = 1.0 if is_normal else _ANOMALOUS_MINUTE_WEIGHT
-        rate = self.usual()
-        if is_normal and self._minutes >= LEAST // 2:
+        rate = self.usual_rate()
+        if is_normal and self._minutes >= WARMUP_MINUTES // 2:
             chi_squared = (errors - requests * rate) ** 2 / (requests * rate * (1 - rate))
-            decay = 1 - 1 / BASE_MINUTES
-            self._chi_squared = self._chi_squared * decay + min(chi_squared, _MAX_CHI_SQUARED_FACTOR * self.effect())
+            decay = 1 - 1 / BASELINE_MINUTES
+            self._chi_squared = self._chi_squared * decay + min(
+                chi_squared, _MAX_CHI_SQUARED_FACTOR * self.design_effect()
+            )
             self._chi_squared_weight = self._chi_squared_weight * decay + 1
-        decay = 1 - weight / BASE_MINUTES
+        decay = 1 - weight / BASELINE_MINUTES
         self._errors = self._errors * decay + weight * errors
         self._requests = self._requests * decay + weight * requests
         self._minutes += 1

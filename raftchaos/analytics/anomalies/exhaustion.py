@@ -23,14 +23,14 @@ from raftchaos.analytics.series import Floats, Series
 from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
-WINDOWS: Final = (20, 120, 720)
-POINTS: Final = 40
+WINDOW_MINUTES: Final = (20, 120, 720)
+TARGET_POINTS: Final = 40
 _MIN_POINTS: Final = 10
-QUANTILE: Final = 3.29
+Z_CRITICAL: Final = 3.29
 """The quantile of the normal distribution for a two-sided 99.9% interval."""
-FULL: Final = 0.97
+EXHAUSTED_FRACTION: Final = 0.97
 """Above this fraction of its limit, a resource counts as exhausted without a forecast."""
-RENEWED: Final = 3
+CONFIRMATION_MINUTES: Final = 3
 """A crossing must be predicted in this many consecutive minutes before it is reported."""
 DAY_MINUTES: Final = 1_440
 _MAX_RHO: Final = 0.9
@@ -50,7 +50,7 @@ def trend_crossing(series: Series, limit: float) -> Crossing | None:
 
     Return None if the trend does not rise significantly, or needs longer than the series' own duration.
     """
-    values = _means(series.values[~np.isnan(series.values)])
+    values = _block_means(series.values[~np.isnan(series.values)])
     count = len(values)
     if count < _MIN_POINTS:
         return None
@@ -60,7 +60,9 @@ def trend_crossing(series: Series, limit: float) -> Crossing | None:
     slope = float(np.median(slopes))
     level = float(np.median(values - slope * step * np.arange(count))) + slope * step * (count - 1)
     # Sen's interval: n (n - 1) (2n + 5) / 18 is the variance of Kendall's S for independent values.
-    interval_ranks = QUANTILE * math.sqrt(count * (count - 1) * (2 * count + 5) / 18 * _inflation(values, slope * step))
+    interval_ranks = Z_CRITICAL * math.sqrt(
+        count * (count - 1) * (2 * count + 5) / 18 * _variance_inflation(values, slope * step)
+    )
     lower_rank = (len(slopes) - interval_ranks) / 2
     if lower_rank < 1:
         return None
@@ -73,14 +75,14 @@ def trend_crossing(series: Series, limit: float) -> Crossing | None:
     return Crossing(max(0.0, headroom / slope), max(0.0, headroom / high_slope), max(0.0, headroom / low_slope))
 
 
-def _means(values: Floats) -> Floats:
+def _block_means(values: Floats) -> Floats:
     """Reduce values to about `TARGET_POINTS` means of equal blocks. Leftover values at the start are dropped."""
-    block_size = max(1, len(values) // POINTS)
+    block_size = max(1, len(values) // TARGET_POINTS)
     used_count = len(values) // block_size * block_size
     return values[len(values) - used_count :].reshape(-1, block_size).mean(axis=1) if used_count else values
 
 
-def _inflation(values: Floats, slope: float) -> float:
+def _variance_inflation(values: Floats, slope: float) -> float:
     """Return (1 + ρ) / (1 - ρ), the factor by which lag-1 autocorrelation ρ inflates the variance of Kendall's S."""
     residuals = values - slope * np.arange(len(values))
     residuals = residuals - residuals.mean()
@@ -93,7 +95,7 @@ def _inflation(values: Floats, slope: float) -> float:
     return (1 + rho) / (1 - rho)
 
 
-class ExhaustionWatch:
+class ExhaustionDetector:
     """Monitors the usage of a resource against its limit, minute by minute. It needs 20 minutes of history."""
 
     def __init__(self, metric: str, limit: float = 100.0) -> None:
@@ -101,18 +103,18 @@ class ExhaustionWatch:
         self._limit = limit
         self._buffer = np.zeros(2 * DAY_MINUTES)
         self._count = 0  # The number of values in the buffer.
-        self._row = 0
+        self._consecutive_crossings = 0
 
     def update(self, time: float, usage: float) -> Signal | None:
         """Process the mean usage of the minute that begins at `time`, in the limit's unit. NaN is ignored."""
         if not math.isfinite(usage):
             return None
         self._remember(usage)
-        if usage >= FULL * self._limit and self._count >= WINDOWS[0]:
+        if usage >= EXHAUSTED_FRACTION * self._limit and self._count >= WINDOW_MINUTES[0]:
             return self._signal(time, usage, Crossing(0.0, 0.0, 0.0), 0)
-        prediction = self._crossing()
-        self._row = self._row + 1 if prediction is not None else 0
-        if prediction is None or self._row < RENEWED:
+        prediction = self._find_crossing()
+        self._consecutive_crossings = self._consecutive_crossings + 1 if prediction is not None else 0
+        if prediction is None or self._consecutive_crossings < CONFIRMATION_MINUTES:
             return None
         return self._signal(time, usage, *prediction)
 
@@ -123,10 +125,10 @@ class ExhaustionWatch:
         self._buffer[self._count] = usage
         self._count += 1
 
-    def _crossing(self) -> tuple[Crossing, int] | None:
+    def _find_crossing(self) -> tuple[Crossing, int] | None:
         """Return the crossing that the shortest possible window predicts, and that window's length in minutes."""
         values = self._buffer[max(0, self._count - DAY_MINUTES) : self._count]
-        for length in WINDOWS:
+        for length in WINDOW_MINUTES:
             if len(values) < length:
                 break
             window = values[-length:]

@@ -13,13 +13,13 @@ from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
-HOLD: Final = 300.0
+CLOSE_AFTER_SECONDS: Final = 300.0
 """An incident is closed after this long without a signal."""
-OPEN: Final = 1_000
+MAX_OPEN_INCIDENTS: Final = 1_000
 """Beyond this limit, the incident that has been without a signal the longest is closed."""
-CLOSED: Final = 1_000
+MAX_CLOSED_INCIDENTS: Final = 1_000
 
-ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
+SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
     AnomalyType.EVENT_SPIKE: (
         "check which event, endpoint or client has grown",
         "look for retries: they follow errors and timeouts",
@@ -47,7 +47,7 @@ ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
 }
 
 
-class Incidents:
+class IncidentTracker:
     """The open and recently closed incidents of a peer. Methods that change incidents return the changed ones.
 
     An incident is *expected* as long as a fault explains each of its signals. It is unexpected if it starts before the
@@ -72,20 +72,20 @@ class Incidents:
         nodes = (node,) if node else ()
         causes = tuple(sorted(fault.id for fault in faults if fault.explains(signal.time, nodes, services)))
         if existing is None:
-            while len(self._open) >= OPEN:
+            while len(self._open) >= MAX_OPEN_INCIDENTS:
                 changed.append(self._close(next(iter(self._open))))
-            incident = _opened(signal, causes, node, service)
+            incident = _new_incident(signal, causes, node, service)
         else:
-            incident = _updated(existing, signal, causes)
+            incident = _updated_incident(existing, signal, causes)
         self._open[key] = incident
         return [*changed, incident]
 
     def advance(self, now: float) -> list[Anomaly]:
         """Close the incidents that have had no signal for five minutes. Each ends at the time of its last signal."""
-        expired_keys = [key for key, incident in self._open.items() if now - incident.updated_at > HOLD]
+        expired_keys = [key for key, incident in self._open.items() if now - incident.updated_at > CLOSE_AFTER_SECONDS]
         return [self._close(key) for key in expired_keys]
 
-    def put_back(self, now: float) -> list[Anomaly]:
+    def on_clock_set_back(self, now: float) -> list[Anomaly]:
         """Close the incidents that lie in the future after the clock was set back, since they would never expire."""
         return [self._close(key) for key, incident in list(self._open.items()) if incident.updated_at > now]
 
@@ -105,12 +105,12 @@ class Incidents:
         incident = self._open.pop(key)
         closed = replace(incident, closed_at=incident.updated_at)
         self._closed[closed.id] = closed
-        while len(self._closed) > CLOSED:
+        while len(self._closed) > MAX_CLOSED_INCIDENTS:
             self._closed.popitem(last=False)
         return closed
 
 
-def _opened(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:
+def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:
     opened_at = signal.time if signal.since is None else min(signal.since, signal.time)
     identity = "\0".join((signal.type, signal.metric, node, service, repr(signal.time)))
     return Anomaly(
@@ -126,11 +126,11 @@ def _opened(signal: Signal, causes: tuple[str, ...], node: str, service: str) ->
         explained_by=causes,
         affected=signal.affected or (signal.metric,),
         evidence=dict(signal.evidence),
-        actions=ACTIONS[signal.type],
+        actions=SUGGESTED_ACTIONS[signal.type],
     )
 
 
-def _updated(incident: Anomaly, signal: Signal, causes: tuple[str, ...]) -> Anomaly:
+def _updated_incident(incident: Anomaly, signal: Signal, causes: tuple[str, ...]) -> Anomaly:
     is_most_severe = signal.severity >= incident.severity
     return replace(
         incident,

@@ -17,59 +17,61 @@ from statistics import median
 from typing import Final
 
 from raftchaos.analytics.anomalies.memory import DAY, SeasonalMedian
-from raftchaos.analytics.anomalies.signal import Signal, excess
+from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.anomalies.surprise import TailSurprise
 from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
-MEANS: Final = (1, 3, 10)
-LINE: Final = 5.3
+WINDOW_MINUTES: Final = (1, 3, 10)
+SURPRISE_THRESHOLD: Final = 5.3
 """If the fitted tail is right, a normal minute reaches this surprise once in 200,000 minutes."""
-EXPONENTIAL: Final = 50
+EXPONENTIAL_PRIOR_WEIGHT: Final = 50
 """The weight, in observations, of the prior for an exponential tail. A fit to few values is unreliable."""
-LEAST_FACTOR: Final = 1.2
+MIN_SLOWDOWN_FACTOR: Final = 1.2
 """The smallest noticeable slowdown. An alarm ends when the latest minute shows less than half of it."""
-RECENT: Final = 60
+INITIAL_BASELINE_MINUTES: Final = 60
 """The number of recent minutes that define the usual latency during the first day."""
-RENEWED: Final = 60
+RELEARN_AFTER_MINUTES: Final = 60
 """After an alarm has lasted this long, its minutes are learned as usual."""
 
 
-class LatencyWatch:
+class LatencyDetector:
     """Monitors one latency quantile, in milliseconds, minute by minute. It needs 160 minutes with requests."""
 
     def __init__(self, metric: str) -> None:
         self.metric = metric
         self._season = SeasonalMedian(DAY, bins=96, bin_capacity=30, min_readings=30)
-        self._recent: deque[float] = deque(maxlen=RECENT)
-        self._residuals: deque[float] = deque(maxlen=max(MEANS))
-        self._tails = {length: TailSurprise(prior=EXPONENTIAL) for length in MEANS}
-        self._first: float | None = None
-        self._alarms = 0
+        self._recent: deque[float] = deque(maxlen=INITIAL_BASELINE_MINUTES)
+        self._residuals: deque[float] = deque(maxlen=max(WINDOW_MINUTES))
+        self._tails = {length: TailSurprise(prior=EXPONENTIAL_PRIOR_WEIGHT) for length in WINDOW_MINUTES}
+        self._first_time: float | None = None
+        self._alarm_minutes = 0
 
     def update(self, time: float, latency: float) -> Signal | None:
         """Process the minute that begins at `time`. A minute without requests (NaN) is ignored."""
         if not (math.isfinite(latency) and latency > 0):
             return None
         log_latency = math.log(latency)
-        usual = self._usual(time)
+        usual = self._usual_log_latency(time)
         if usual is None:
             self._remember(time, log_latency)
             return None
         self._residuals.append(log_latency - usual)
         residuals = list(self._residuals)
-        means = {length: math.fsum(residuals[-length:]) / length for length in MEANS if length <= len(residuals)}
-        surprises = {length: self._tails[length].of(mean) for length, mean in means.items()}
+        means = {
+            length: math.fsum(residuals[-length:]) / length for length in WINDOW_MINUTES if length <= len(residuals)
+        }
+        surprises = {length: self._tails[length].score(mean) for length, mean in means.items()}
         worst_length = max(surprises, key=lambda length: surprises[length])
-        is_alarm = surprises[worst_length] >= LINE and min(means[worst_length], 2 * residuals[-1]) >= math.log(
-            LEAST_FACTOR
-        )
+        is_alarm = surprises[worst_length] >= SURPRISE_THRESHOLD and min(
+            means[worst_length], 2 * residuals[-1]
+        ) >= math.log(MIN_SLOWDOWN_FACTOR)
         # The alarm has ended. Drop its residuals so that they are not learned.
-        if self._alarms and not is_alarm:
-            self._residuals = deque(residuals[-1:], maxlen=max(MEANS))
+        if self._alarm_minutes and not is_alarm:
+            self._residuals = deque(residuals[-1:], maxlen=max(WINDOW_MINUTES))
             means = {1: residuals[-1]}
-        self._alarms = self._alarms + 1 if is_alarm else 0
-        if not is_alarm or self._alarms > RENEWED:
+        self._alarm_minutes = self._alarm_minutes + 1 if is_alarm else 0
+        if not is_alarm or self._alarm_minutes > RELEARN_AFTER_MINUTES:
             for length, mean in means.items():
                 self._tails[length].learn(mean)
             self._remember(time, log_latency)
@@ -82,17 +84,17 @@ class LatencyWatch:
             "minutes": worst_length,
             "surprise": round(surprises[worst_length], 2),
         }
-        severity = excess(math.exp(means[worst_length]))
+        severity = ratio_severity(math.exp(means[worst_length]))
         since = time - (worst_length - 1) * MINUTE
         return Signal(AnomalyType.LATENCY, self.metric, time + MINUTE, severity, evidence, since=since)
 
-    def _usual(self, time: float) -> float | None:
-        usual = self._season.expected(time) if self._first is not None and time - self._first >= DAY else None
+    def _usual_log_latency(self, time: float) -> float | None:
+        usual = self._season.expected(time) if self._first_time is not None and time - self._first_time >= DAY else None
         if usual is not None:
             return usual
-        return median(self._recent) if len(self._recent) == RECENT else None
+        return median(self._recent) if len(self._recent) == INITIAL_BASELINE_MINUTES else None
 
     def _remember(self, time: float, log_latency: float) -> None:
-        self._first = time if self._first is None else self._first
+        self._first_time = time if self._first_time is None else self._first_time
         self._recent.append(log_latency)
         self._season.learn(time, log_latency)

@@ -10,16 +10,16 @@ DAY = 86_400
 WEEK = 7 * DAY
 
 
-class Ordered:
+class SortedWindow:
     """The last `capacity` numbers, sorted in ascending order in `values`. Each takes 16 bytes."""
 
-    __slots__ = ("_most", "_oldest", "_recent", "values")
+    __slots__ = ("_capacity", "_oldest", "_recent", "values")
 
     def __init__(self, capacity: int) -> None:
         self.values = array("d")
         self._recent = array("d")  # A ring buffer in order of arrival.
         self._oldest = 0
-        self._most = capacity
+        self._capacity = capacity
 
     def __len__(self) -> int:
         return len(self.values)
@@ -30,13 +30,13 @@ class Ordered:
         `rank` is the number of smaller values. Passing it saves a binary search.
         """
         insert_at = bisect_left(self.values, value) if rank is None else rank
-        if len(self._recent) < self._most:
+        if len(self._recent) < self._capacity:
             self._recent.append(value)
             self.values.insert(insert_at, value)
             return
         remove_at = bisect_left(self.values, self._recent[self._oldest])
         self._recent[self._oldest] = value
-        self._oldest = (self._oldest + 1) % self._most
+        self._oldest = (self._oldest + 1) % self._capacity
         values = memoryview(self.values)
         if insert_at <= remove_at:  # Shift only the values between the two positions.
             values[insert_at + 1 : remove_at + 1] = values[insert_at:remove_at]
@@ -54,46 +54,54 @@ class SeasonalMedian:
     (P. Huber, Robust Statistics, 1981).
     """
 
-    __slots__ = ("_bins", "_kept", "_least", "_near", "_near_bin", "_next", "_period")
+    __slots__ = (
+        "_bin_capacity",
+        "_bins",
+        "_cached_bin",
+        "_cached_readings",
+        "_min_readings",
+        "_oldest_positions",
+        "_period",
+    )
 
     def __init__(self, period: int, bins: int, bin_capacity: int, min_readings: int = 12) -> None:
         self._period = period
-        self._least = min_readings
-        self._kept = bin_capacity
+        self._min_readings = min_readings
+        self._bin_capacity = bin_capacity
         self._bins = [array("d") for _ in range(bins)]
-        self._next = [0] * bins  # The position of the oldest reading in each full bin.
-        self._near_bin = -1
-        self._near: list[float] = []  # The sorted readings of the cached bin and its neighbors.
+        self._oldest_positions = [0] * bins  # The position of the oldest reading in each full bin.
+        self._cached_bin = -1
+        self._cached_readings: list[float] = []  # The sorted readings of the cached bin and its neighbors.
 
     def expected(self, time: float) -> float | None:
         """Return the median for a time in seconds since the epoch, or None with fewer than `min_readings` readings."""
-        readings = self._around(self._bin(time))
+        readings = self._neighborhood(self._bin_index(time))
         count = len(readings)
-        return None if count < self._least else readings[(count - 1) // 2] / 2 + readings[count // 2] / 2
+        return None if count < self._min_readings else readings[(count - 1) // 2] / 2 + readings[count // 2] / 2
 
     def learn(self, time: float, value: float) -> None:
         """Add a finite reading, replacing the oldest one in its bin if the bin is full."""
-        bin_index = self._bin(time)
-        neighborhood = self._around(bin_index)
+        bin_index = self._bin_index(time)
+        neighborhood = self._neighborhood(bin_index)
         readings = self._bins[bin_index]
-        if len(readings) < self._kept:
+        if len(readings) < self._bin_capacity:
             readings.append(value)
         else:
-            oldest = self._next[bin_index]
+            oldest = self._oldest_positions[bin_index]
             del neighborhood[bisect_left(neighborhood, readings[oldest])]
             readings[oldest] = value
-            self._next[bin_index] = (oldest + 1) % self._kept
+            self._oldest_positions[bin_index] = (oldest + 1) % self._bin_capacity
         insort_left(neighborhood, value)
 
-    def _around(self, bin_index: int) -> list[float]:
+    def _neighborhood(self, bin_index: int) -> list[float]:
         """Return the sorted readings of a bin and its neighbors. They are cached until another bin is requested."""
-        if bin_index != self._near_bin:
+        if bin_index != self._cached_bin:
             bins = len(self._bins)
-            self._near_bin = bin_index
-            self._near = sorted(
+            self._cached_bin = bin_index
+            self._cached_readings = sorted(
                 chain(self._bins[bin_index - 1], self._bins[bin_index], self._bins[(bin_index + 1) % bins])
             )
-        return self._near
+        return self._cached_readings
 
-    def _bin(self, time: float) -> int:
+    def _bin_index(self, time: float) -> int:
         return int(time % self._period * len(self._bins) / self._period) % len(self._bins)

@@ -25,6 +25,6 @@ class Signal:
     affected: tuple[str, ...] = field(default=())
 
 
-def excess(ratio: float) -> float:
+def ratio_severity(ratio: float) -> float:
     """Return the severity of a value that is `ratio` times its usual size: 1 - 1 / ratio, but at least 0."""
     return 1 - 1 / ratio if ratio > 1 else 0.0

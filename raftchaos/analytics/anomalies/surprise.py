@@ -12,18 +12,18 @@ from bisect import bisect_left
 
 import numpy as np
 
-from raftchaos.analytics.anomalies.memory import Ordered
+from raftchaos.analytics.anomalies.memory import SortedWindow
 from raftchaos.analytics.series import Floats
 
-MEMORY = 20_000
-CAP = 10.0
+DEFAULT_HISTORY_SIZE = 20_000
+MAX_SURPRISE = 10.0
 """Beyond this surprise, extrapolating the fitted tail is meaningless."""
-LEAST = 100
+MIN_HISTORY_SIZE = 100
 """With a shorter history, every surprise is 0."""
-TAIL_SHARE = 0.05
+TAIL_FRACTION = 0.05
 """The tail is fitted to this fraction of the history: its largest values."""
-TAIL_LEAST = 10
-SHAPES = (0.0, 0.5)
+MIN_TAIL_SIZE = 10
+SHAPE_RANGE = (0.0, 0.5)
 """The range of the generalized Pareto shape: from the exponential to the point where the variance becomes infinite."""
 
 
@@ -36,45 +36,47 @@ class TailSurprise:
     toward the exponential distribution, as if `prior` more excesses had supported that.
     """
 
-    __slots__ = ("_past", "_prior")
+    __slots__ = ("_history", "_prior")
 
-    def __init__(self, history_size: int = MEMORY, prior: int = 0) -> None:
-        self._past = Ordered(history_size)
+    def __init__(self, history_size: int = DEFAULT_HISTORY_SIZE, prior: int = 0) -> None:
+        self._history = SortedWindow(history_size)
         self._prior = prior
 
     def __call__(self, value: float) -> float:
         """Return the surprise of a number, from 0 to 10, and add the number to the history."""
-        history = self._past
+        history = self._history
         count = len(history.values)
         rank = bisect_left(history.values, value)
-        if count < LEAST:
+        if count < MIN_HISTORY_SIZE:
             surprise = 0.0
         # The result of `score`, without a second search.
-        elif rank <= count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST):
+        elif rank <= count - max(math.ceil(count * TAIL_FRACTION), MIN_TAIL_SIZE):
             surprise = math.log10((count + 1) / (count - rank + 1))
         else:
-            surprise = self.of(value)
+            surprise = self.score(value)
         history.add(value, rank)
         return surprise
 
     def learn(self, value: float) -> None:
         """Add a number to the history."""
-        self._past.add(value)
+        self._history.add(value)
 
-    def of(self, value: float) -> float:
+    def score(self, value: float) -> float:
         """Return the surprise of a number, from 0 to 10, without adding it to the history."""
-        history = self._past.values
+        history = self._history.values
         count = len(history)
-        if count < LEAST:
+        if count < MIN_HISTORY_SIZE:
             return 0.0
-        tail_start = count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST)
+        tail_start = count - max(math.ceil(count * TAIL_FRACTION), MIN_TAIL_SIZE)
         threshold = history[tail_start]
         if value <= threshold:
-            return min(CAP, math.log10((count + 1) / (count - bisect_left(history, value) + 1)))
+            return min(MAX_SURPRISE, math.log10((count + 1) / (count - bisect_left(history, value) + 1)))
         threshold_surprise = math.log10((count + 1) / (count - tail_start + 1))
         excesses = np.frombuffer(history[tail_start:]) - threshold
         tolerance = 1e-12 + 1e-9 * abs(threshold)
-        return min(CAP, threshold_surprise + pareto_surprise(excesses, value - threshold, tolerance, self._prior))
+        return min(
+            MAX_SURPRISE, threshold_surprise + pareto_surprise(excesses, value - threshold, tolerance, self._prior)
+        )
 
 
 def pareto_surprise(excesses: Floats, excess: float, tolerance: float, prior: int = 0) -> float:
@@ -87,10 +89,10 @@ def pareto_surprise(excesses: Floats, excess: float, tolerance: float, prior: in
     count = len(excesses)
     mean = float(np.add.reduce(excesses)) / count
     if mean <= tolerance:
-        return CAP if excess > excesses[-1] + tolerance else 0.0
+        return MAX_SURPRISE if excess > excesses[-1] + tolerance else 0.0
     weighted_mean = float(excesses.dot(np.arange(count - 1.0, -1.0, -1.0))) / (count * (count - 1))
     l_scale = mean - 2 * weighted_mean
-    shape = 2 - mean / l_scale if l_scale > 1e-12 * mean else SHAPES[0]
-    shape = min(max(shape, SHAPES[0]), SHAPES[1]) * count / (count + prior)
+    shape = 2 - mean / l_scale if l_scale > 1e-12 * mean else SHAPE_RANGE[0]
+    shape = min(max(shape, SHAPE_RANGE[0]), SHAPE_RANGE[1]) * count / (count + prior)
     scaled_excess = excess / (mean * (1 - shape))
     return math.log10(1 + shape * scaled_excess) / shape if shape > 1e-6 else scaled_excess * math.log10(math.e)

@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.wording import reading_count
-from raftchaos.analytics.series import LARGEST, Floats, Series
+from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 from raftchaos.errors import UsageError
 
 MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
@@ -79,8 +79,8 @@ def fill_gaps(series: Series) -> FilledSeries:
             f"the series is too short: it has {reading_count(len(present))}, and at least {MIN_READINGS} are needed",
             hint="use a longer time range or a shorter step",
         )
-    if np.abs(series.values[present]).max() > LARGEST:
-        raise UsageError(f"the series has readings beyond ±{LARGEST:g}, which are too large to analyze")
+    if np.abs(series.values[present]).max() > MAX_MAGNITUDE:
+        raise UsageError(f"the series has readings beyond ±{MAX_MAGNITUDE:g}, which are too large to analyze")
     positions = np.arange(present[0], present[-1] + 1)
     missing = len(positions) - len(present)
     if missing > _MAX_MISSING_SHARE * len(positions):

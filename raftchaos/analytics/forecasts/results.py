@@ -13,7 +13,7 @@ from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
 from raftchaos.analytics.forecasts.imputation import FilledSeries
 from raftchaos.analytics.forecasts.model import ForecastModel, Prediction
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Decomposition, Expected, Forecast, Insight, Season
+from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint, Insight, Season
 
 UNBOUNDED: Final = (-math.inf, math.inf)
 _MAX_ERROR_RATIO: Final = 1e9  # stands for infinity, which JSON cannot express
@@ -32,7 +32,7 @@ def to_forecast(
         step_seconds=prediction.step,
         periods=model.periods,
         models=wording.model_name(model.periods, model.arima.order, log_scale=model.log_scale),
-        expected=tuple(map(Expected, prediction.times.tolist(), *clipped)),
+        expected=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped)),
         notes=_notes(model.history),
         failures={wording.order_name(order): reason for order, reason in model.failures.items()},
     )

@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.analytics.trends.dependence import dependence, whitened
+from raftchaos.analytics.trends.dependence import estimate_autocorrelation, whiten
 
 MAX_KNOTS: Final = 48  # the test describes a cycle by at most this many points: half-hours of a day
 
@@ -122,7 +122,7 @@ def _periodogram_period(residuals: Floats) -> tuple[int, ...]:
         return ()
     # Zeros in the gaps would be jumps, which prewhitening amplifies until they hide the peaks.
     values = np.interp(np.arange(count), present, residuals[present])
-    prewhitened = values[1:] - dependence(residuals).rho * values[:-1]
+    prewhitened = values[1:] - estimate_autocorrelation(residuals).rho * values[:-1]
     power = np.abs(np.fft.rfft(prewhitened)) ** 2
     threshold = float(np.median(power)) / np.log(2) * np.log(count / 2 / _ALPHA)
     power[:_MIN_OTHER_CYCLES] = 0  # the index of an ordinate is its number of cycles
@@ -176,8 +176,8 @@ def _is_significant(values: Floats, period: int, min_cycles: int) -> bool:
     design[np.arange(count), knot] = 1 - fraction
     design[np.arange(count), (knot + 1) % knots] += fraction
     # Seasonal differences contain no season, whatever its shape, so they show the autocorrelation of the noise.
-    rho = dependence(detrended(values[period:] - values[:-period])).rho
-    columns = whitened(np.column_stack([readings, design]), positions.astype(np.float64), rho)
+    rho = estimate_autocorrelation(detrended(values[period:] - values[:-period])).rho
+    columns = whiten(np.column_stack([readings, design]), positions.astype(np.float64), rho)
     with_season = _residual_sum_of_squares(columns[:, 1:], columns[:, 0])
     without_season = _residual_sum_of_squares(columns[:, 1:].sum(axis=1, keepdims=True), columns[:, 0])
     if with_season <= _ROUNDING_ERROR * without_season:

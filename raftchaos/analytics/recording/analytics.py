@@ -13,27 +13,27 @@ import numpy.typing as npt
 from raftchaos import limits
 from raftchaos.analytics.recording import metrics
 from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS, Ring
-from raftchaos.analytics.recording.busiest import Busiest
+from raftchaos.analytics.recording.busiest import BusiestEndpoints
 from raftchaos.analytics.recording.columns import Columns
-from raftchaos.analytics.recording.counting import Addition, addition_of_cell, additions
-from raftchaos.analytics.recording.events import Batch, ChaosEvent, Names
-from raftchaos.analytics.recording.faults import KnownFault, KnownFaults
-from raftchaos.analytics.recording.spans import LATE, Spans
+from raftchaos.analytics.recording.counting import Increment, batch_increments, bucket_increment
+from raftchaos.analytics.recording.events import Batch, ChaosEvent, NameColumn
+from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
+from raftchaos.analytics.recording.spans import MAX_DELAY_SECONDS, Uptime
 from raftchaos.analytics.series import Series
 from raftchaos.clock import Clock, SystemClock
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.records import formats
 from raftchaos.records.record import from_plain, to_plain
 
-_EVENTS_PENDING: Final = 8_192
+_MAX_PENDING_EVENTS: Final = 8_192
 """Events that are recorded individually are buffered, and counted in batches of this size."""
-_EVENTS_BATCH: Final = 131_072
+_MAX_BATCH_EVENTS: Final = 131_072
 """A larger batch is counted in pieces of this many events."""
-_EVENTS_RECENT: Final = 1_000
+_MAX_RECENT_EVENTS: Final = 1_000
 """The number of individual events that are kept for users to inspect."""
-_SERIES_VALUES: Final = 1_000_000
-_RECORDING_MEMORY: Final = 50 * 1024 * 1024
+_MAX_SERIES_LENGTH: Final = 1_000_000
+_MEMORY_BUDGET_BYTES: Final = 50 * 1024 * 1024
 """The budget for counts and compressed histograms. With the buckets being written, the total is 64 MiB."""
 
 _VERSION: Final = formats.RECORDING.version
@@ -54,17 +54,17 @@ class ChaosAnalytics:
 
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
-        self._follows_data = clock is None
-        self._spans = Spans()
-        self._columns = Columns(self._moved)
+        self._uses_event_time = clock is None
+        self._uptime = Uptime()
+        self._columns = Columns(self._move_column)
         self._endpoints = self._columns.dimensions["endpoint"].names
-        self._busiest = Busiest(limits.EVENT_ENDPOINTS + 1, self._set_owners, self._present)
+        self._busiest = BusiestEndpoints(limits.MAX_EVENT_ENDPOINTS + 1, self._update_histogram_owners, self._present)
         self._rings = [Ring(resolution, self._columns.count) for resolution in RESOLUTIONS]
         self._columns_used = 0
-        self._share_memory()
+        self._rebalance_memory()
         self._pending: list[ChaosEvent] = []
-        self.faults = KnownFaults()
-        self.recent: deque[ChaosEvent] = deque(maxlen=_EVENTS_RECENT)
+        self.faults = FaultHistory()
+        self.recent: deque[ChaosEvent] = deque(maxlen=_MAX_RECENT_EVENTS)
         """Recent individual events, newest last: the samples of traffic buckets, and events from `record_event`."""
         self.dropped = {"late": 0, "ahead": 0, "unsampled": 0}
         """The number of dropped events, by reason.
@@ -90,12 +90,12 @@ class ChaosAnalytics:
     ) -> None:
         """Record one event (see `ChaosEvent`), by default at the current time. Raises UsageError if it is invalid."""
         timestamp = self._clock.wall() if at is None else at
-        event = ChaosEvent(timestamp, type, fault, endpoint, protocol, node, status, latency_ms, error).checked()
+        event = ChaosEvent(timestamp, type, fault, endpoint, protocol, node, status, latency_ms, error).validated()
         self._pending.append(event)
-        if len(self._pending) >= _EVENTS_PENDING:
+        if len(self._pending) >= _MAX_PENDING_EVENTS:
             self._count_pending()
 
-    def record_events(self, at: npt.ArrayLike, type: Names, **columns: Any) -> None:
+    def record_events(self, at: npt.ArrayLike, type: NameColumn, **columns: Any) -> None:
         """Record a batch of events.
 
         `at` has the shape (n,). The other columns have the names of `record_event`'s parameters, and each holds either
@@ -104,11 +104,11 @@ class ChaosAnalytics:
         Raises:
             UsageError: A column is invalid. Nothing is recorded in that case.
         """
-        batch = Batch.of_columns(at, {"type": type, **columns})
-        for begin in range(0, len(batch.at), _EVENTS_BATCH):
-            self._count(batch.rows(begin, begin + _EVENTS_BATCH))
+        batch = Batch.from_columns(at, {"type": type, **columns})
+        for begin in range(0, len(batch.at), _MAX_BATCH_EVENTS):
+            self._count_batch(batch.rows(begin, begin + _MAX_BATCH_EVENTS))
 
-    def record_cell(self, traffic: Cell, node: str = "") -> None:
+    def record_bucket(self, traffic: TrafficBucket, node: str = "") -> None:
         """Record a traffic bucket that was aggregated elsewhere.
 
         If the bucket has no counts by node, its events are attributed to `node`.
@@ -116,12 +116,12 @@ class ChaosAnalytics:
         Raises:
             UsageError: A sample in the bucket is invalid. Nothing is recorded in that case.
         """
-        samples = [ChaosEvent.read(sample) for sample in traffic.samples]
+        samples = [ChaosEvent.from_mapping(sample) for sample in traffic.samples]
         if node and "node" not in traffic.counts:
             errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
             traffic.counts["node"] = {node: (traffic.events, errors)}
-        self._add(addition_of_cell(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1)
-        self._columns.admit(traffic.at)
+        self._apply_increment(bucket_increment(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1)
+        self._columns.replace_idle_names(traffic.at)
         self.dropped["unsampled"] += traffic.unsampled
         self.recent.extend(samples)
 
@@ -138,10 +138,10 @@ class ChaosAnalytics:
         if unknown or not all(math.isfinite(value) for value in (at, *values.values())):
             raise UsageError(f"found the reading {values} at {at}, expected finite numbers of {', '.join(GAUGES)}")
         row = np.array([values.get(name, math.nan) for name in GAUGES])
-        if not self._ahead(at):
-            present = self._arrived(at)
+        if not self._is_in_future(at):
+            present = self._note_arrival(at)
             for ring in self._rings:
-                slot = ring.place(at, present)
+                slot = ring.claim_slot(at, present)
                 if slot is not None:
                     ring.add_gauges(slot, row)
 
@@ -150,15 +150,15 @@ class ChaosAnalytics:
     def metrics(self) -> list[str]:
         """Return the names of all available metrics."""
         self._count_pending()
-        return metrics.known(self._columns)
+        return metrics.metric_names(self._columns)
 
     def counts(self, start: float, end: float, step: int = 60) -> dict[str, dict[str, int]]:
         """Return the event counts by dimension and name, over the buckets of `step` seconds from `start` to `end`."""
-        ring, numbers, present = self._asked(start, end, step)
-        slots = ring.kept(numbers, present)
+        ring, numbers, present = self._resolve_query(start, end, step)
+        slots = ring.find_slots(numbers, present)
         sums = ring.counts[:, slots[slots >= 0]].sum(axis=1)
         counts: dict[str, dict[str, int]] = {}
-        for dimension, name, column in self._columns.named():
+        for dimension, name, column in self._columns.named_columns():
             if sums[column]:
                 counts.setdefault(dimension, {})[name] = int(sums[column])
         return counts
@@ -178,35 +178,35 @@ class ChaosAnalytics:
             UsageError: The range or the step is invalid.
         """
         self._count_pending()
-        read_values = metrics.find(metric, self._columns)
-        ring, numbers, present = self._asked(start, end, step)
-        slots = ring.kept(numbers, present)
-        covered = self._spans.covers(numbers * ring.step, ring.step, present)
-        covered &= ring.keeps(numbers, present)
+        read_values = metrics.metric_reader(metric, self._columns)
+        ring, numbers, present = self._resolve_query(start, end, step)
+        slots = ring.find_slots(numbers, present)
+        covered = self._uptime.covers(numbers * ring.step, ring.step, present)
+        covered &= ring.retains(numbers, present)
         buckets_per_step = step // ring.step
         values = read_values(ring, slots.reshape(-1, buckets_per_step))
         values[~(covered | (slots >= 0)).reshape(-1, buckets_per_step).any(axis=1)] = np.nan
         if whole:
-            values[~self._spans.whole(numbers[::buckets_per_step] * ring.step, step, present)] = np.nan
+            values[~self._uptime.covers_completely(numbers[::buckets_per_step] * ring.step, step, present)] = np.nan
         return Series.regular(float(numbers[0] * ring.step) if len(numbers) else start, step, values)
 
-    def cells(self, start: float, end: float, step: int = 60) -> list[Cell]:
+    def traffic_buckets(self, start: float, end: float, step: int = 60) -> list[TrafficBucket]:
         """Export a range as traffic buckets, which another recording can merge with `record_bucket`.
 
         `step` must be the step of one of the rings.
         """
-        ring, numbers, present = self._asked(start, end, step)
+        ring, numbers, present = self._resolve_query(start, end, step)
         if ring.step != step:
             raise UsageError(f"found a step of {step} s, expected one of {', '.join(str(r.step) for r in self._rings)}")
-        names = list(self._columns.named())
+        names = list(self._columns.named_columns())
         owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
-        slots = ring.kept(numbers, present)
-        return [ring.cell(int(slot), names, owners) for slot in slots[slots >= 0]]
+        slots = ring.find_slots(numbers, present)
+        return [ring.to_traffic_bucket(int(slot), names, owners) for slot in slots[slots >= 0]]
 
-    def gap(self) -> None:
+    def mark_gap(self) -> None:
         """Mark the time since the last event as unrecorded, so that its buckets count as unknown instead of empty."""
         self._count_pending()
-        self._spans.end(self._present())
+        self._uptime.end(self._present())
 
     # ---- Snapshots and state
 
@@ -218,13 +218,13 @@ class ChaosAnalytics:
             "names": {name: table.names.snapshot() for name, table in self._columns.dimensions.items()},
             "weights": self._busiest.weights.tolist(),
             "rings": [ring.snapshot() for ring in self._rings],
-            "spans": self._spans.snapshot(self._present()),
+            "spans": self._uptime.snapshot(self._present()),
             "faults": to_plain(self.faults.snapshot(self._present())),
             "dropped": dict(self.dropped),
         }
 
     @classmethod
-    def restored(cls, data: Mapping[str, Any], clock: Clock | None = None) -> ChaosAnalytics:
+    def from_snapshot(cls, data: Mapping[str, Any], clock: Clock | None = None) -> ChaosAnalytics:
         """Restore a recording. The time since the snapshot becomes a gap. Raises DataCorrupt if it is invalid."""
         self = cls(clock)
         try:
@@ -232,12 +232,12 @@ class ChaosAnalytics:
                 raise ValueError(f"version {data['version']!r}")
             for name, table in self._columns.dimensions.items():
                 table.names.restore(data["names"][name])
-            self._share_memory()
+            self._rebalance_memory()
             for ring, ring_data in zip(self._rings, data["rings"], strict=True):
                 ring.restore(ring_data)
-            self._spans.restore(data["spans"])
-            self._busiest.restore(data["weights"], self._spans.newest)
-            self.faults.know(from_plain(data["faults"], list[KnownFault]))
+            self._uptime.restore(data["spans"])
+            self._busiest.restore(data["weights"], self._uptime.newest)
+            self.faults.update(from_plain(data["faults"], list[KnownFault]))
             self.dropped.update({name: int(data["dropped"][name]) for name in self.dropped})
         except (ValueError, KeyError, TypeError, AttributeError, IndexError, OverflowError) as error:
             raise DataCorrupt(f"the recording is damaged: found {error!r}, expected what a snapshot says") from None
@@ -249,90 +249,92 @@ class ChaosAnalytics:
         self._count_pending()
         return self._present()
 
-    def over(self, step: int) -> int:
+    def complete_until(self, step: int) -> int:
         """Return the end of the newest step for which no data is still in transit, in seconds since the epoch."""
-        return math.floor((self.present - LATE) / step) * step
+        return math.floor((self.present - MAX_DELAY_SECONDS) / step) * step
 
     @property
-    def began(self) -> float:
+    def start_time(self) -> float:
         """The earliest recorded timestamp in seconds since the epoch, or the present if the recording is empty."""
         self._count_pending()
-        return self._spans.oldest if self._spans.newest else self._present()
+        return self._uptime.oldest if self._uptime.newest else self._present()
 
-    def busiest(self) -> list[str]:
+    def busiest_endpoints(self) -> list[str]:
         """Return the endpoints that have their own latency histograms, busiest first."""
         self._count_pending()
         names = self._endpoints.names
-        endpoint_ids = sorted(self._busiest.chosen, key=lambda endpoint_id: -self._busiest.weights[endpoint_id])
+        endpoint_ids = sorted(self._busiest.selected, key=lambda endpoint_id: -self._busiest.weights[endpoint_id])
         return [names[endpoint_id] for endpoint_id in endpoint_ids]
 
     # ---- Internals
 
     def _present(self) -> float:
-        return self._spans.newest if self._follows_data else self._clock.wall()
+        return self._uptime.newest if self._uses_event_time else self._clock.wall()
 
-    def _ahead(self, at: float) -> bool:
-        latest = self._clock.wall() + limits.EVENT_AHEAD
-        return at > latest and (not self._follows_data or 0 < self._spans.newest <= latest)
+    def _is_in_future(self, at: float) -> bool:
+        latest = self._clock.wall() + limits.MAX_EVENT_CLOCK_SKEW
+        return at > latest and (not self._uses_event_time or 0 < self._uptime.newest <= latest)
 
-    def _arrived(self, at: float) -> float:
+    def _note_arrival(self, at: float) -> float:
         """Record that data for time `at` has arrived, and return the updated present."""
-        self._spans.extend(at)
+        self._uptime.extend(at)
         return self._present()
 
     def _count_pending(self) -> None:
         if self._pending:
             pending = self._pending
             self._pending = []
-            self.recent.extend(pending[-_EVENTS_RECENT:])
-            self._count(Batch.of_events(pending))
+            self.recent.extend(pending[-_MAX_RECENT_EVENTS:])
+            self._count_batch(Batch.from_events(pending))
 
-    def _count(self, batch: Batch) -> None:
-        for increment in additions(batch, self._columns, self._busiest):
-            self._add(increment, increment.at)
-        self._columns.admit(self._spans.newest)
+    def _count_batch(self, batch: Batch) -> None:
+        for increment in batch_increments(batch, self._columns, self._busiest):
+            self._apply_increment(increment, increment.at)
+        self._columns.replace_idle_names(self._uptime.newest)
 
-    def _add(self, increment: Addition, last_second: float) -> None:
+    def _apply_increment(self, increment: Increment, last_second: float) -> None:
         """Apply an increment to every ring that can hold it. `last_second` is the latest second that it covers."""
-        if self._ahead(increment.at):
+        if self._is_in_future(increment.at):
             self.dropped["ahead"] += increment.events
             return
-        self._arrived(increment.at)
-        present = self._arrived(last_second)
+        self._note_arrival(increment.at)
+        present = self._note_arrival(last_second)
         is_stored = False
         for ring in self._rings:
-            slot = ring.place(increment.at, present) if ring.step % increment.step == 0 else None
+            slot = ring.claim_slot(increment.at, present) if ring.step % increment.step == 0 else None
             if slot is not None:
-                ring.add(slot, increment.columns, increment.counts, increment.cells, increment.numbers)
+                ring.add(
+                    slot, increment.columns, increment.counts, increment.histogram_indices, increment.histogram_counts
+                )
                 is_stored = True
         if not is_stored:
             self.dropped["late"] += increment.events
-        self._columns.seen(increment.columns, increment.at)
-        self._share_memory()
+        self._columns.touch(increment.columns, increment.at)
+        self._rebalance_memory()
 
-    def _share_memory(self) -> None:
+    def _rebalance_memory(self) -> None:
         """Give the histograms all of the memory budget that the counts do not need."""
-        used = self._columns.used
+        used = self._columns.used_count
         if used != self._columns_used:
             self._columns_used = used
-            histogram_bytes = _RECORDING_MEMORY - used * sum(ring.column_bytes for ring in self._rings)
+            histogram_bytes = _MEMORY_BUDGET_BYTES - used * sum(ring.column_bytes for ring in self._rings)
             for ring in self._rings:
-                ring.latencies.set_room(int(histogram_bytes * ring.share))
+                ring.latencies.set_budget(int(histogram_bytes * ring.share))
 
-    def _set_owners(self) -> None:
-        owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.chosen]
+    def _update_histogram_owners(self) -> None:
+        owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.selected]
         for ring in self._rings:
             ring.latencies.set_owners(owners)
 
-    def _moved(self, column: int, into: int) -> None:
+    def _move_column(self, column: int, into: int) -> None:
         for ring in self._rings:
-            ring.move(column, into)
+            ring.move_column(column, into)
         table = self._columns.dimensions["endpoint"]
-        endpoint_id, is_error_column = divmod(column - table.first, 2)
+        endpoint_id, is_error_column = divmod(column - table.first_column, 2)
         if 0 < endpoint_id < len(table.names) and not is_error_column:
             self._busiest.forget(endpoint_id)
 
-    def _asked(self, start: float, end: float, step: int) -> tuple[Ring, npt.NDArray[np.int64], float]:
+    def _resolve_query(self, start: float, end: float, step: int) -> tuple[Ring, npt.NDArray[np.int64], float]:
         """Validate a query, and return the ring to read, the numbers of its buckets to read, and the present.
 
         The buckets cover a whole number of steps.
@@ -344,9 +346,9 @@ class ChaosAnalytics:
             )
         if type(step) is not int or step < 1:
             raise UsageError(f"found a step of {step!r} s, expected a whole number of seconds, 1 or more")
-        if (end - start) / step > _SERIES_VALUES:
+        if (end - start) / step > _MAX_SERIES_LENGTH:
             steps = (end - start) / step
-            raise UsageError(f"found a range of {steps:.0f} steps, expected at most {_SERIES_VALUES}")
+            raise UsageError(f"found a range of {steps:.0f} steps, expected at most {_MAX_SERIES_LENGTH}")
         ring = [ring for ring in self._rings if step % ring.step == 0][-1]
         first = int(start // step)
         last = math.ceil(end / step)

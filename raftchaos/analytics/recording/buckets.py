@@ -10,11 +10,11 @@ import numpy.typing as npt
 
 from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints
-from raftchaos.analytics.recording.latencies import Latencies
-from raftchaos.analytics.recording.packing import packed, unpack_into
+from raftchaos.analytics.recording.latencies import LatencyStore
+from raftchaos.analytics.recording.packing import compress_array, decompress_into
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.cells import Cell
-from raftchaos.core.measures.histogram import COUNT_MOST, LogHistogram
+from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.measures.histogram import MAX_COUNT, LogHistogram
 
 GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", "oldest_request_seconds")
 """The metrics that are sampled instead of counted. A bucket reports the mean of their samples."""
@@ -35,7 +35,7 @@ RESOLUTIONS: Final = (
     Resolution(3600, 720, 0.12),  # thirty days
     Resolution(86_400, 366, 0.06),  # a year
 )
-_WIDE: Final = 3600  # Buckets of at least this step may count more than 2^32 events.
+_MIN_UINT64_STEP_SECONDS: Final = 3600  # Buckets of at least this step may count more than 2^32 events.
 _EMPTY: Final = -1
 
 
@@ -51,18 +51,22 @@ class Ring:
         self.step = resolution.step
         self.size = resolution.size
         self.numbers = np.full(self.size, _EMPTY, dtype=np.int64)
-        self.counts = np.zeros((columns, self.size), dtype=np.uint64 if self.step >= _WIDE else np.uint32)
+        self.counts = np.zeros(
+            (columns, self.size), dtype=np.uint64 if self.step >= _MIN_UINT64_STEP_SECONDS else np.uint32
+        )
         self.gauge_sums = np.zeros((len(GAUGES), self.size))
         self.gauge_counts = np.zeros((len(GAUGES), self.size), dtype=np.uint32)
-        self.latencies = Latencies()
+        self.latencies = LatencyStore()
         self.share = resolution.share
-        self._most = min(int(np.iinfo(self.counts.dtype).max), COUNT_MOST)  # Counts saturate at this value.
+        self._max_count = min(int(np.iinfo(self.counts.dtype).max), MAX_COUNT)  # Counts saturate at this value.
 
-    def keeps(self, numbers: Ints, present: float) -> npt.NDArray[np.bool_]:
+    def retains(self, numbers: Ints, present: float) -> npt.NDArray[np.bool_]:
         """Return a mask of the bucket numbers that are neither expired nor too far in the future at `present`."""
-        return (numbers > present // self.step - self.size) & (numbers <= (present + limits.EVENT_AHEAD) // self.step)
+        return (numbers > present // self.step - self.size) & (
+            numbers <= (present + limits.MAX_EVENT_CLOCK_SKEW) // self.step
+        )
 
-    def place(self, at: float, present: float) -> int | None:
+    def claim_slot(self, at: float, present: float) -> int | None:
         """Return the slot for time `at`, or None if that time is outside the retained range.
 
         If the slot holds an older bucket, it is cleared. So is a bucket more than `limits.EVENT_AHEAD` in the future,
@@ -72,7 +76,7 @@ class Ring:
         slot = number % self.size
         occupant = int(self.numbers[slot])
         oldest = present // self.step - self.size + 1
-        newest = (present + limits.EVENT_AHEAD) // self.step
+        newest = (present + limits.MAX_EVENT_CLOCK_SKEW) // self.step
         if not oldest <= number <= newest or number < occupant <= newest:
             return None
         if occupant != number:
@@ -88,7 +92,7 @@ class Ring:
     def add(self, slot: int, columns: Ints, counts: Ints, histogram_indices: Ints, histogram_counts: Ints) -> None:
         """Add to the columns and the histograms of the bucket in `slot`. See `LatencyStore.add`."""
         sums = self.counts[columns, slot].astype(np.float64) + counts
-        self.counts[columns, slot] = np.minimum(sums, self._most)
+        self.counts[columns, slot] = np.minimum(sums, self._max_count)
         if len(histogram_indices):
             self.latencies.add(int(self.numbers[slot]), histogram_indices, histogram_counts)
 
@@ -103,17 +107,19 @@ class Ring:
         """The memory that one column in use takes."""
         return int(self.counts[0].nbytes)
 
-    def move(self, column: int, into: int) -> None:
+    def move_column(self, column: int, into: int) -> None:
         """Add the counts of `column` to the column `into`, and clear `column`."""
         self.counts[into] += self.counts[column]
         self.counts[column] = 0
 
-    def kept(self, numbers: Ints, present: float) -> Ints:
+    def find_slots(self, numbers: Ints, present: float) -> Ints:
         """Return the slot of each bucket number, or -1 for a bucket that is empty or not retained."""
         slots = numbers % self.size
-        return np.where((self.numbers[slots] == numbers) & self.keeps(numbers, present), slots, _EMPTY)
+        return np.where((self.numbers[slots] == numbers) & self.retains(numbers, present), slots, _EMPTY)
 
-    def cell(self, slot: int, names: Sequence[tuple[str, str, int]], owners: Mapping[int, str]) -> Cell:
+    def to_traffic_bucket(
+        self, slot: int, names: Sequence[tuple[str, str, int]], owners: Mapping[int, str]
+    ) -> TrafficBucket:
         """Return the contents of a slot as a traffic bucket.
 
         Args:
@@ -122,12 +128,12 @@ class Ring:
             owners: The endpoint name of each histogram owner.
         """
         number = int(self.numbers[slot])
-        traffic = Cell(number * self.step, self.step)
+        traffic = TrafficBucket(number * self.step, self.step)
         counts = self.counts[:, slot].tolist()
         for dimension, name, column in names:
             if counts[column]:
                 traffic.counts.setdefault(dimension, {})[name] = (counts[column], counts[column + 1])
-        for histogram in self.latencies.parts(number):
+        for histogram in self.latencies.histograms(number):
             if histogram.owner in owners:
                 pairs = zip(histogram.buckets.tolist(), histogram.counts.tolist(), strict=True)
                 traffic.latencies[owners[histogram.owner]] = LogHistogram(dict(pairs))
@@ -135,15 +141,15 @@ class Ring:
 
     def snapshot(self) -> dict[str, Any]:
         """Return the ring as plain data, without its empty columns."""
-        self.latencies.close()
+        self.latencies.pack_open_buckets()
         used = np.flatnonzero(self.counts.any(axis=1))
         return {
             "step": self.step,
-            "numbers": packed(self.numbers),
+            "numbers": compress_array(self.numbers),
             "used": used.tolist(),
-            "counts": packed(self.counts[used]),
-            "gaugeSums": packed(self.gauge_sums),
-            "gaugeCounts": packed(self.gauge_counts),
+            "counts": compress_array(self.counts[used]),
+            "gaugeSums": compress_array(self.gauge_sums),
+            "gaugeCounts": compress_array(self.gauge_counts),
             "latencies": dict(self.latencies.packed),
         }
 
@@ -154,10 +160,10 @@ class Ring:
         used = np.array(data["used"], dtype=np.int64)
         if used.ndim != 1 or not ((used >= 0) & (used < len(self.counts))).all():
             raise ValueError("columns that do not exist")
-        unpack_into(self.numbers, data["numbers"])
+        decompress_into(self.numbers, data["numbers"])
         counts = np.zeros((len(used), self.size), dtype=self.counts.dtype)
-        unpack_into(counts, data["counts"])
+        decompress_into(counts, data["counts"])
         self.counts[used] = counts
-        unpack_into(self.gauge_sums, data["gaugeSums"])
-        unpack_into(self.gauge_counts, data["gaugeCounts"])
+        decompress_into(self.gauge_sums, data["gaugeSums"])
+        decompress_into(self.gauge_counts, data["gaugeCounts"])
         self.latencies.restore({int(number): bytes(blob) for number, blob in data["latencies"].items()})

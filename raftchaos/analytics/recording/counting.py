@@ -7,20 +7,20 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.recording.busiest import Busiest
+from raftchaos.analytics.recording.busiest import BusiestEndpoints
 from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.events import Batch
-from raftchaos.analytics.recording.histogram import Ints, buckets_of
-from raftchaos.analytics.recording.latencies import ROWS
-from raftchaos.analytics.recording.names import NOTHING
-from raftchaos.core.measures.cells import ALL, Cell
-from raftchaos.core.measures.histogram import BUCKETS
+from raftchaos.analytics.recording.histogram import Ints, bucket_indices
+from raftchaos.analytics.recording.latencies import HISTOGRAM_ROWS
+from raftchaos.analytics.recording.names import NO_NAME
+from raftchaos.core.measures.cells import ALL_ENDPOINTS, TrafficBucket
+from raftchaos.core.measures.histogram import BUCKET_COUNT
 
-_NONE: Ints = np.zeros(0, dtype=np.int64)
-_SPARSE = 2_000  # For fewer values, sorting them is faster than counting into an array of all buckets.
+_EMPTY_ARRAY: Ints = np.zeros(0, dtype=np.int64)
+_MAX_SPARSE_VALUES = 2_000  # For fewer values, sorting them is faster than counting into an array of all buckets.
 
 
-class Addition(NamedTuple):
+class Increment(NamedTuple):
     """The amounts that the events of `step` seconds, starting at `at`, add to a time bucket."""
 
     at: int
@@ -29,46 +29,46 @@ class Addition(NamedTuple):
     columns: Ints
     counts: Ints
     """The amount to add to each of `columns`."""
-    cells: Ints
+    histogram_indices: Ints
     """Distinct values of `histogram row * BUCKET_COUNT + histogram bucket`."""
-    numbers: Ints
+    histogram_counts: Ints
     """The amount to add at each of `histogram_indices`."""
 
 
-def addition_of_cell(traffic: Cell, columns: Columns, busiest: Busiest) -> Addition:
+def bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: BusiestEndpoints) -> Increment:
     """Return the increment for a traffic bucket, and update the busiest endpoints with it."""
     names = columns.dimensions["endpoint"].names
-    column_indices, counts = columns.of_cell(traffic)
+    column_indices, counts = columns.increments_for(traffic)
     endpoint_events = np.zeros(len(busiest.weights), dtype=np.int64)
     for name, (events, _) in traffic.counts.get("endpoint", {}).items():
-        endpoint_events[max(names.number(name), 0)] += events
+        endpoint_events[max(names.id_for(name), 0)] += events
     busiest.add(endpoint_events, traffic.at)
     counts_by_index: dict[int, int] = {}
     for name, histogram in traffic.latencies.items():
-        row = 0 if name == ALL else int(busiest.rows[max(names.number(name), 0)])
-        if row or name == ALL:
+        row = 0 if name == ALL_ENDPOINTS else int(busiest.rows[max(names.id_for(name), 0)])
+        if row or name == ALL_ENDPOINTS:
             for bucket, count in histogram.counts.items():
-                index = row * BUCKETS + bucket
+                index = row * BUCKET_COUNT + bucket
                 counts_by_index[index] = counts_by_index.get(index, 0) + count
     histogram_indices = np.fromiter(counts_by_index, np.int64, len(counts_by_index))
     histogram_counts = np.fromiter(counts_by_index.values(), np.int64, len(counts_by_index))
-    return Addition(
+    return Increment(
         traffic.at, traffic.step, traffic.events, column_indices, counts, histogram_indices, histogram_counts
     )
 
 
-def additions(batch: Batch, columns: Columns, busiest: Busiest) -> Iterator[Addition]:
+def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) -> Iterator[Increment]:
     """Yield the increment for each second of a batch, and update the busiest endpoints with it.
 
     The caller must apply each increment before it takes the next, because the histogram rows may change in between.
     """
     seconds = np.floor(batch.at).astype(np.int64)
-    event_columns, endpoints = _codes(batch, columns)
+    event_columns, endpoints = _event_columns(batch, columns)
     failed = batch.error
     latency = batch.latency_ms
     has_latency = ~np.isnan(latency)
     buckets = np.zeros(len(latency), dtype=np.int64)
-    buckets[has_latency] = buckets_of(latency[has_latency])
+    buckets[has_latency] = bucket_indices(latency[has_latency])
     if (np.diff(seconds) < 0).any():
         order = np.argsort(seconds, kind="stable")
         seconds = seconds[order]
@@ -90,10 +90,10 @@ def additions(batch: Batch, columns: Columns, busiest: Busiest) -> Iterator[Addi
         column_counts = column_counts[: columns.count]
         nonzero_columns = np.flatnonzero(column_counts)
         busiest.add(np.bincount(endpoints[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:], int(seconds[begin]))
-        histogram_indices, histogram_counts = _cells(
+        histogram_indices, histogram_counts = _histogram_increments(
             endpoints[begin:end][second_has_latency], buckets[begin:end][second_has_latency], busiest
         )
-        yield Addition(
+        yield Increment(
             int(seconds[begin]),
             1,
             end - begin,
@@ -104,7 +104,7 @@ def additions(batch: Batch, columns: Columns, busiest: Busiest) -> Iterator[Addi
         )
 
 
-def _codes(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
+def _event_columns(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
     """Return the columns that each event counts in, and the endpoint ID of each event.
 
     For n events, the shapes are (1 + dimensions in use, n) and (n,). An event without a name in a dimension gets the
@@ -112,30 +112,30 @@ def _codes(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
     """
     count = len(batch.at)
     rows = [np.full(count, EVENTS, dtype=np.int64)]
-    endpoints = np.full(count, NOTHING, dtype=np.int64)
+    endpoints = np.full(count, NO_NAME, dtype=np.int64)
     for dimension, values in batch.names.items():
         if values == "":
             continue
         table = columns.dimensions[dimension]
         if isinstance(values, str):
-            name_ids = np.full(count, table.names.number(values), dtype=np.int64)
+            name_ids = np.full(count, table.names.id_for(values), dtype=np.int64)
         else:
-            name_ids = table.names.numbers(values, count)
-        rows.append(np.where(name_ids == NOTHING, columns.count, table.first + 2 * name_ids))
+            name_ids = table.names.ids_for(values, count)
+        rows.append(np.where(name_ids == NO_NAME, columns.count, table.first_column + 2 * name_ids))
         if dimension == "endpoint":
             endpoints = name_ids
     return np.stack(rows), endpoints
 
 
-def _cells(endpoints: Ints, buckets: Ints, busiest: Busiest) -> tuple[Ints, Ints]:
+def _histogram_increments(endpoints: Ints, buckets: Ints, busiest: BusiestEndpoints) -> tuple[Ints, Ints]:
     """Return the flat indices and counts to add to the overall histogram and to those of the busiest endpoints."""
     if not len(buckets):
-        return _NONE, _NONE
+        return _EMPTY_ARRAY, _EMPTY_ARRAY
     rows = busiest.rows[np.maximum(endpoints, 0)]
     has_own_row = rows > 0
-    indices = np.concatenate([buckets, rows[has_own_row] * BUCKETS + buckets[has_own_row]])
-    if len(indices) < _SPARSE:
+    indices = np.concatenate([buckets, rows[has_own_row] * BUCKET_COUNT + buckets[has_own_row]])
+    if len(indices) < _MAX_SPARSE_VALUES:
         return np.unique(indices, return_counts=True)
-    counts = np.bincount(indices, minlength=ROWS * BUCKETS)
+    counts = np.bincount(indices, minlength=HISTOGRAM_ROWS * BUCKET_COUNT)
     nonzero = np.flatnonzero(counts)
     return nonzero, counts[nonzero]

@@ -14,10 +14,10 @@ from raftchaos.analytics.series import Floats
 from raftchaos.core.measures.cells import DIMENSIONS
 from raftchaos.errors import UsageError
 
-LATEST: Final = 2**35
+MAX_TIMESTAMP: Final = 2**35
 """The limit for timestamps in seconds since the epoch. It rejects milliseconds that were passed by mistake."""
-_FAILED: Final = 500
-Names = str | Sequence[str]
+_MIN_ERROR_STATUS: Final = 500
+NameColumn = str | Sequence[str]
 """A column of names: either one name for all events, or one name per event."""
 
 
@@ -38,40 +38,45 @@ class ChaosEvent(NamedTuple):
     latency_ms: float = math.nan
     error: bool = False
 
-    def checked(self) -> Self:
+    def validated(self) -> Self:
         """Return this event if it is valid, and raise UsageError otherwise."""
         at, event_type, fault, endpoint, protocol, node, status, latency, _ = self
         try:
             names = (event_type, fault, endpoint, protocol, node)
             text = "".join(names)  # `join` accepts only strings, and is faster than checking each type.
-            names_fit = len(text) <= limits.EVENT_NAME or max(map(len, names)) <= limits.EVENT_NAME
-            is_valid = 0 <= at < LATEST and event_type != "" and names_fit and 0 <= status < 1000 and not latency < 0
+            names_fit = (
+                len(text) <= limits.MAX_EVENT_NAME_LENGTH or max(map(len, names)) <= limits.MAX_EVENT_NAME_LENGTH
+            )
+            is_valid = (
+                0 <= at < MAX_TIMESTAMP and event_type != "" and names_fit and 0 <= status < 1000 and not latency < 0
+            )
         except TypeError:
             is_valid = False
         if not is_valid:
-            raise UsageError(_what_is_wrong(self))
+            raise UsageError(_describe_invalid_event(self))
         return self
 
     @classmethod
-    def read(cls, fields: Mapping[str, Any]) -> Self:
+    def from_mapping(cls, fields: Mapping[str, Any]) -> Self:
         """Create an event from an untrusted map of its fields. Raises UsageError if it is invalid."""
         unknown = set(fields) - set(cls._fields)
         if unknown:
             raise UsageError(f"found {', '.join(sorted(map(str, unknown)))!r:.80} in an event, expected {cls._fields}")
         if not {"at", "type"} <= set(fields):
             raise UsageError(f"found an event with {sorted(fields)}, expected at least `at` and `type`")
-        return cls(**fields).checked()
+        return cls(**fields).validated()
 
 
-def _what_is_wrong(event: ChaosEvent) -> str:
+def _describe_invalid_event(event: ChaosEvent) -> str:
     numeric_types = (int, float)
-    if not isinstance(event.at, numeric_types) or not 0 <= event.at < LATEST:
+    if not isinstance(event.at, numeric_types) or not 0 <= event.at < MAX_TIMESTAMP:
         return f"found {event.at!r:.40} as the time of an event, expected seconds since the epoch"
     for name in ("type", "fault", "endpoint", "protocol", "node"):
         value = getattr(event, name)
-        if not isinstance(value, str) or len(value) > limits.EVENT_NAME or (name == "type" and not value):
+        if not isinstance(value, str) or len(value) > limits.MAX_EVENT_NAME_LENGTH or (name == "type" and not value):
             return (
-                f"found {value!r:.40} as {name} of an event, expected a name of at most {limits.EVENT_NAME} characters"
+                f"found {value!r:.40} as {name} of an event, "
+                f"expected a name of at most {limits.MAX_EVENT_NAME_LENGTH} characters"
             )
     if not isinstance(event.status, int) or not 0 <= event.status < 1000:
         return f"found {event.status!r:.40} as the status of an event, expected a number from 0 to 999"
@@ -82,13 +87,13 @@ class Batch(NamedTuple):
     """A batch of n events, stored as columns of shape (n,). A column of names may instead be a single name."""
 
     at: Floats
-    names: Mapping[str, Names]
+    names: Mapping[str, NameColumn]
     """The column of names for each dimension."""
     latency_ms: Floats
     error: npt.NDArray[np.bool_]
 
     @classmethod
-    def of_events(cls, events: Sequence[ChaosEvent]) -> Batch:
+    def from_events(cls, events: Sequence[ChaosEvent]) -> Batch:
         """Convert validated events to a batch."""
         at, event_type, fault, endpoint, protocol, node, status, latency, error = zip(*events, strict=True)
         statuses = np.array(status, dtype=np.int64)
@@ -97,34 +102,36 @@ class Batch(NamedTuple):
             {"type": event_type, "fault": fault, "endpoint": endpoint, "protocol": protocol, "node": node}
             | {"status": status_names(statuses)},
             np.array(latency, dtype=np.float64),
-            np.array(error, dtype=np.bool_) | (statuses >= _FAILED),
+            np.array(error, dtype=np.bool_) | (statuses >= _MIN_ERROR_STATUS),
         )
 
     @classmethod
-    def of_columns(cls, at: npt.ArrayLike, columns: Mapping[str, Any]) -> Batch:
+    def from_columns(cls, at: npt.ArrayLike, columns: Mapping[str, Any]) -> Batch:
         """Create a batch from a caller's columns. Raises UsageError if they are invalid."""
         times = np.asarray(at, dtype=np.float64)
         count = len(times)
-        if not ((times >= 0) & (times < LATEST)).all():
+        if not ((times >= 0) & (times < MAX_TIMESTAMP)).all():
             raise UsageError("found an invalid time, expected seconds since the epoch in every row")
         unknown = set(columns) - {*DIMENSIONS, "latency_ms", "error"}
         if unknown or "type" not in columns:
             raise UsageError(
                 f"found the columns {sorted(columns)}, expected `type` and some of {ChaosEvent._fields[2:]}"
             )
-        status = _numbers(columns.get("status"), 0, count, np.int64)
+        status = _numeric_column(columns.get("status"), 0, count, np.int64)
         if not ((status >= 0) & (status < 1000)).all():
             raise UsageError("found a status out of range, expected numbers from 0 to 999")
-        latency = _numbers(columns.get("latency_ms"), math.nan, count, np.float64)
+        latency = _numeric_column(columns.get("latency_ms"), math.nan, count, np.float64)
         if (latency < 0).any():
             raise UsageError("found a latency below 0, expected milliseconds, 0 or more, or NaN where there is none")
         names = {
-            name: _names(name, columns[name], count) for name in DIMENSIONS if name in columns and name != "status"
+            name: _name_column(name, columns[name], count)
+            for name in DIMENSIONS
+            if name in columns and name != "status"
         }
         if "status" in columns:
             names["status"] = status_names(status)
-        error = _numbers(columns.get("error"), False, count, np.bool_)
-        return cls(times, names, latency, error | (status >= _FAILED))
+        error = _numeric_column(columns.get("error"), False, count, np.bool_)
+        return cls(times, names, latency, error | (status >= _MIN_ERROR_STATUS))
 
     def rows(self, begin: int, end: int) -> Batch:
         """Return the events from index `begin` up to, but not including, `end`."""
@@ -132,7 +139,7 @@ class Batch(NamedTuple):
         return Batch(self.at[begin:end], names, self.latency_ms[begin:end], self.error[begin:end])
 
 
-def status_names(statuses: npt.NDArray[np.int64]) -> Names:
+def status_names(statuses: npt.NDArray[np.int64]) -> NameColumn:
     """Convert statuses to a column of names. Status 0 becomes the empty name."""
     if not statuses.any():
         return ""
@@ -142,7 +149,7 @@ def status_names(statuses: npt.NDArray[np.int64]) -> Names:
 _STATUS_NAMES: Final = ["", *map(str, range(1, 1000))]
 
 
-def _numbers(values: Any, default: Any, count: int, dtype: Any) -> npt.NDArray[Any]:
+def _numeric_column(values: Any, default: Any, count: int, dtype: Any) -> npt.NDArray[Any]:
     if values is None:
         return np.full(count, default, dtype=dtype)
     try:
@@ -156,7 +163,7 @@ def _numbers(values: Any, default: Any, count: int, dtype: Any) -> npt.NDArray[A
     return numbers
 
 
-def _names(name: str, values: Any, count: int) -> Names:
+def _name_column(name: str, values: Any, count: int) -> NameColumn:
     """Validate a column of names. Only distinct values are checked, since there are few even in a large batch."""
     if isinstance(values, str):
         distinct = {values}
@@ -165,7 +172,9 @@ def _names(name: str, values: Any, count: int) -> Names:
             raise UsageError(f"found {len(values)} values of {name} beside {count} times, expected one for each")
         distinct = set(values)
     for value in distinct:
-        if not isinstance(value, str) or len(value) > limits.EVENT_NAME or (name == "type" and not value):
-            raise UsageError(f"found {value!r:.40} in {name}, expected names of at most {limits.EVENT_NAME} characters")
-    names: Names = values
+        if not isinstance(value, str) or len(value) > limits.MAX_EVENT_NAME_LENGTH or (name == "type" and not value):
+            raise UsageError(
+                f"found {value!r:.40} in {name}, expected names of at most {limits.MAX_EVENT_NAME_LENGTH} characters"
+            )
+    names: NameColumn = values
     return names

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from raftchaos.records.record import Record
 
-_FAULTS_KNOWN: Final = 1_000
+_MAX_FAULTS: Final = 1_000
 
-AFTERMATH: Final = 120.0
+AFTERMATH_SECONDS: Final = 120.0
 """A fault still explains anomalies for this long after its end."""
 
 
@@ -33,7 +33,7 @@ class KnownFault(Record, frozen=True):
         The fault must be active or have ended recently, and must affect one of the nodes and one of the services. An
         empty `nodes` or `services` matches every fault.
         """
-        if not self.start <= time <= (time if self.end is None else self.end + AFTERMATH):
+        if not self.start <= time <= (time if self.end is None else self.end + AFTERMATH_SECONDS):
             return False
         observed_nodes = set(nodes)
         observed_services = set(services)
@@ -42,7 +42,7 @@ class KnownFault(Record, frozen=True):
         return nodes_match and services_match
 
 
-class KnownFaults:
+class FaultHistory:
     """The most recently reported faults, up to `_MAX_FAULTS`."""
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class KnownFaults:
     def __iter__(self) -> Iterator[KnownFault]:
         return iter(self._faults.values())
 
-    def know(self, faults: Iterable[KnownFault]) -> None:
+    def update(self, faults: Iterable[KnownFault]) -> None:
         """Add active or ended faults, replacing those with the same ID.
 
         Beyond the limit, faults are evicted in the order in which they were reported, since their timestamps may be
@@ -60,14 +60,14 @@ class KnownFaults:
         for fault in faults:
             self._faults.pop(fault.id, None)
             self._faults[fault.id] = fault
-        for fault_id in list(self._faults)[:-_FAULTS_KNOWN]:
+        for fault_id in list(self._faults)[:-_MAX_FAULTS]:
             del self._faults[fault_id]
 
-    def only(self, faults: Iterable[KnownFault], present: float) -> None:
+    def set_active(self, faults: Iterable[KnownFault], present: float) -> None:
         """Record that exactly these faults are active. Any other active fault ends at `present`."""
         active = {fault.id: fault for fault in faults}
         ended = [replace(fault, end=present) for fault in self if fault.end is None and fault.id not in active]
-        self.know([*ended, *active.values()])
+        self.update([*ended, *active.values()])
 
     def snapshot(self, present: float) -> list[KnownFault]:
         """Return all faults, with the active ones ending at `present`.

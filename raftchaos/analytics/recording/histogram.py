@@ -10,35 +10,42 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.histogram import BUCKETS, HIGHEST, LOWEST, SCALE, rank_of, value_of
+from raftchaos.core.measures.histogram import (
+    BUCKET_COUNT,
+    INDEX_SCALE,
+    MAX_VALUE,
+    MIN_VALUE,
+    bucket_value,
+    quantile_rank,
+)
 from raftchaos.errors import DataCorrupt
 
 Ints = npt.NDArray[np.int64]
-_SHIFT: Final = -np.log(LOWEST) * SCALE
-BUCKET_VALUES: Final = np.array([value_of(bucket) for bucket in range(BUCKETS)])
-_NONE: Final[Ints] = np.zeros(0, dtype=np.int64)
-_PARTS_MOST: Final = 64
+_INDEX_OFFSET: Final = -np.log(MIN_VALUE) * INDEX_SCALE
+BUCKET_VALUES: Final = np.array([bucket_value(bucket) for bucket in range(BUCKET_COUNT)])
+_EMPTY_ARRAY: Final[Ints] = np.zeros(0, dtype=np.int64)
+_MAX_HISTOGRAMS: Final = 64
 # The histogram count takes 4 bytes, each histogram's header 8, and each of its buckets 2 + 8.
-_BLOB_MOST: Final = 4 + _PARTS_MOST * (8 + BUCKETS * 10)
+_MAX_UNPACKED_BYTES: Final = 4 + _MAX_HISTOGRAMS * (8 + BUCKET_COUNT * 10)
 
 
-def buckets_of(values: Floats) -> Ints:
+def bucket_indices(values: Floats) -> Ints:
     """Return the bucket index of each value (up to 52 million per second). No value may be NaN."""
-    clipped = np.clip(values, LOWEST, HIGHEST)
+    clipped = np.clip(values, MIN_VALUE, MAX_VALUE)
     np.log(clipped, out=clipped)
-    clipped *= SCALE
-    clipped += _SHIFT
-    return np.clip(np.ceil(clipped), 0, BUCKETS - 1).astype(np.int64)
+    clipped *= INDEX_SCALE
+    clipped += _INDEX_OFFSET
+    return np.clip(np.ceil(clipped), 0, BUCKET_COUNT - 1).astype(np.int64)
 
 
 def quantile(counts: Ints, q: float) -> float:
     """Return the q-quantile of a histogram of shape (BUCKET_COUNT,) within 1%, or NaN if it is empty."""
     cumulative = np.cumsum(counts)
     total = int(cumulative[-1])
-    return float(BUCKET_VALUES[np.searchsorted(cumulative, rank_of(q, total))]) if total else float("nan")
+    return float(BUCKET_VALUES[np.searchsorted(cumulative, quantile_rank(q, total))]) if total else float("nan")
 
 
-class Part(NamedTuple):
+class SparseHistogram(NamedTuple):
     """A histogram's owner, the ascending indices of its nonempty buckets, and their counts."""
 
     owner: int
@@ -46,7 +53,7 @@ class Part(NamedTuple):
     counts: Ints
 
 
-def pack(histograms: Sequence[Part]) -> bytes:
+def pack(histograms: Sequence[SparseHistogram]) -> bytes:
     """Serialize and compress histograms.
 
     The data consists of the number of histograms, the owner and size of each, the deltas between bucket indices, and
@@ -56,26 +63,26 @@ def pack(histograms: Sequence[Part]) -> bytes:
     headers = np.array([[histogram.owner, len(histogram.buckets)] for histogram in histograms], dtype="<u4").reshape(
         -1, 2
     )
-    deltas = np.concatenate([np.diff(histogram.buckets, prepend=0) for histogram in histograms] or [_NONE]).astype(
-        "<u2"
-    )
-    counts = np.concatenate([histogram.counts for histogram in histograms] or [_NONE]).astype("<u8")
+    deltas = np.concatenate(
+        [np.diff(histogram.buckets, prepend=0) for histogram in histograms] or [_EMPTY_ARRAY]
+    ).astype("<u2")
+    counts = np.concatenate([histogram.counts for histogram in histograms] or [_EMPTY_ARRAY]).astype("<u8")
     planes = (deltas.view("u1").reshape(-1, 2).T.tobytes(), counts.view("u1").reshape(-1, 8).T.tobytes())
     return zlib.compress(np.array(len(histograms), dtype="<u4").tobytes() + headers.tobytes() + b"".join(planes), 1)
 
 
-def unpack(blob: bytes) -> list[Part]:
+def unpack(blob: bytes) -> list[SparseHistogram]:
     """Return the histograms that `pack` serialized. Raises DataCorrupt if the blob is damaged."""
     try:
         inflater = zlib.decompressobj()
-        data = inflater.decompress(blob, _BLOB_MOST)
+        data = inflater.decompress(blob, _MAX_UNPACKED_BYTES)
         if inflater.unconsumed_tail or not inflater.eof:
             raise ValueError("more than it can be")
         histogram_count = int(np.frombuffer(data, "<u4", 1)[0])
         headers = np.frombuffer(data, "<u4", 2 * histogram_count, 4).reshape(-1, 2)
         bucket_total = int(headers[:, 1].sum())
         planes_offset = 4 + 8 * histogram_count
-        if histogram_count > _PARTS_MOST or len(data) != planes_offset + 10 * bucket_total:
+        if histogram_count > _MAX_HISTOGRAMS or len(data) != planes_offset + 10 * bucket_total:
             raise ValueError(f"{len(data)} bytes")
         planes = np.frombuffer(data, "u1", offset=planes_offset)
         deltas = np.ascontiguousarray(planes[: 2 * bucket_total].reshape(2, -1).T).view("<u2").ravel().astype(np.int64)
@@ -86,8 +93,8 @@ def unpack(blob: bytes) -> list[Part]:
     begin = 0
     for owner, size in headers.tolist():
         buckets = np.cumsum(deltas[begin : begin + size])
-        if size and (buckets[-1] >= BUCKETS or (deltas[begin + 1 : begin + size] == 0).any()):
+        if size and (buckets[-1] >= BUCKET_COUNT or (deltas[begin + 1 : begin + size] == 0).any()):
             raise DataCorrupt("histograms are damaged: found buckets that do not rise, or too high ones")
-        histograms.append(Part(owner, buckets, counts[begin : begin + size]))
+        histograms.append(SparseHistogram(owner, buckets, counts[begin : begin + size]))
         begin += size
     return histograms

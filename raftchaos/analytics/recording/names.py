@@ -11,11 +11,11 @@ from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.series import Floats
 from raftchaos.core.measures.cells import OTHER
 
-NOTHING = -1
+NO_NAME = -1
 """The ID of the empty name, which means that an event has no value in this dimension."""
 
 
-class Names:
+class NameTable:
     """Assigns IDs from 1 to at most `capacity` names. Further names share the ID 0, which is OTHER.
 
     A name without events for an hour gives up its ID to a name that was rejected because the table was full. `serials`
@@ -30,88 +30,88 @@ class Names:
             last_event_times: The time of each ID's last event, with the shape (capacity + 1,). The caller updates it.
             on_evict: Called with an ID just before it is reassigned to another name.
         """
-        self._most = capacity
-        self._replaced = on_evict
-        self._numbers: _Numbers = _Numbers(self._new)
+        self._capacity = capacity
+        self._on_evict = on_evict
+        self._ids: _IdLookup = _IdLookup(self._assign_id)
         self._next_serial = 1
-        self._missed: dict[str, None] = {}
+        self._rejected: dict[str, None] = {}
         self.names = [OTHER]
         self.serials = [0]
-        self.last = last_event_times
+        self.last_event_times = last_event_times
 
     def __len__(self) -> int:
         return len(self.names)
 
     def find(self, name: str) -> int | None:
         """Return the ID of a name, or None if it is not in the table."""
-        return self._numbers.get(name)
+        return self._ids.get(name)
 
-    def numbers(self, names: Iterable[str], count: int) -> Ints:
+    def ids_for(self, names: Iterable[str], count: int) -> Ints:
         """Return the IDs of `count` names as an array. New names get an ID while free ones remain."""
-        return np.fromiter(map(self._numbers.__getitem__, names), dtype=np.int64, count=count)
+        return np.fromiter(map(self._ids.__getitem__, names), dtype=np.int64, count=count)
 
-    def number(self, name: str) -> int:
+    def id_for(self, name: str) -> int:
         """Return the ID of a name. A new name gets an ID while free ones remain."""
-        return self._numbers[name]
+        return self._ids[name]
 
-    def admit(self, at: float) -> None:
+    def replace_idle_names(self, at: float) -> None:
         """Give the IDs of names that have been idle for an hour at time `at` to names that were rejected.
 
         This invalidates IDs that were looked up earlier.
         """
-        rejected = self._missed
-        self._missed = {}
+        rejected = self._rejected
+        self._rejected = {}
         for name in rejected:
-            idlest_id = 1 + int(self.last[1:].argmin())
-            if at - self.last[idlest_id] < limits.EVENT_IDLE:
+            idlest_id = 1 + int(self.last_event_times[1:].argmin())
+            if at - self.last_event_times[idlest_id] < limits.EVENT_NAME_IDLE_TIMEOUT:
                 return
-            self._replaced(idlest_id)
-            del self._numbers[self.names[idlest_id]]
+            self._on_evict(idlest_id)
+            del self._ids[self.names[idlest_id]]
             self.names[idlest_id] = name
-            self.last[idlest_id] = at
-            self.serials[idlest_id] = self._serial()
-            self._numbers[name] = idlest_id
+            self.last_event_times[idlest_id] = at
+            self.serials[idlest_id] = self._take_serial()
+            self._ids[name] = idlest_id
 
     def snapshot(self) -> list[list[object]]:
         """Return the name, serial and last event time of each ID, starting with ID 1."""
-        event_times = self.last[1 : len(self.names)].tolist()
+        event_times = self.last_event_times[1 : len(self.names)].tolist()
         return [list(entry) for entry in zip(self.names[1:], self.serials[1:], event_times, strict=True)]
 
     def restore(self, entries: list[tuple[str, int, float]]) -> None:
         """Restore a snapshot. Raises ValueError if it is invalid."""
-        if len(entries) > self._most or len({name for name, _, _ in entries}) != len(entries):
+        if len(entries) > self._capacity or len({name for name, _, _ in entries}) != len(entries):
             raise ValueError(f"{len(entries)} names, some of them twice or too many")
         for name in self.names[1:]:
-            del self._numbers[name]
+            del self._ids[name]
         del self.names[1:], self.serials[1:]
         for name, serial, event_time in entries:
             self.names.append(str(name))
             self.serials.append(int(serial))
-            self._numbers[str(name)] = len(self.names) - 1
-            self.last[len(self.names) - 1] = event_time
+            self._ids[str(name)] = len(self.names) - 1
+            self.last_event_times[len(self.names) - 1] = event_time
         self._next_serial = max(self.serials) + 1
 
-    def _new(self, name: str) -> int:
-        if len(self.names) > self._most:
-            if len(self._missed) < self._most:
-                self._missed[name] = None
+    def _assign_id(self, name: str) -> int:
+        if len(self.names) > self._capacity:
+            if len(self._rejected) < self._capacity:
+                self._rejected[name] = None
             return 0
         self.names.append(name)
-        self.serials.append(self._serial())
-        self._numbers[name] = len(self.names) - 1
-        return self._numbers[name]
+        self.serials.append(self._take_serial())
+        self._ids[name] = len(self.names) - 1
+        return self._ids[name]
 
-    def _serial(self) -> int:
+    def _take_serial(self) -> int:
         self._next_serial += 1
         return self._next_serial - 1
 
 
-class _Numbers(dict[str, int]):
+class _IdLookup(dict[str, int]):
     """A dict that assigns IDs to missing names. A dict lookup is several times faster than a Python method call."""
 
     def __init__(self, assign_id: Callable[[str], int]) -> None:
-        super().__init__({"": NOTHING, OTHER: 0})
-        self._new = assign_id
+        super().__init__({"": NO_NAME, OTHER: 0})
+        self._assign_id = assign_id
 
     def __missing__(self, name: str) -> int:
-        return self._new(name)
+        return self._assign_id(name)

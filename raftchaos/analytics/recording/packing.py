@@ -9,12 +9,12 @@ import numpy as np
 import numpy.typing as npt
 
 
-def packed(array: npt.NDArray[Any]) -> bytes:
+def compress_array(array: npt.NDArray[Any]) -> bytes:
     """Return the compressed bytes of an array."""
     return zlib.compress(np.ascontiguousarray(array).tobytes(), 1)
 
 
-def unpack_into(array: npt.NDArray[Any], data: Any) -> None:
+def decompress_into(array: npt.NDArray[Any], data: Any) -> None:
     """Fill `array` from the compressed bytes of an array with the same shape and dtype.
 
     Raises:

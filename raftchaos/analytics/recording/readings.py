@@ -7,10 +7,10 @@ from typing import Final
 
 import psutil
 
-_FILES: Final = Path("/proc/sys/fs/file-nr")
+_FILE_NR_PATH: Final = Path("/proc/sys/fs/file-nr")
 
 
-class Machine:
+class HostSampler:
     """Samples the resource usage of the host on which this process runs.
 
     `disk_percent` refers to the file system that holds `folder`. `open_files` covers the whole host, or only this
@@ -34,6 +34,6 @@ class Machine:
 
     def _open_files(self) -> int:
         try:
-            return int(_FILES.read_text().split()[0])
+            return int(_FILE_NR_PATH.read_text().split()[0])
         except OSError:
             return self._process.num_fds()

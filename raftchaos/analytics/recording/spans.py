@@ -9,18 +9,18 @@ import numpy.typing as npt
 
 from raftchaos.analytics.recording.histogram import Ints
 
-_RECORDING_SPANS: Final = 1_000  # Beyond this limit, the two oldest spans are merged.
+_MAX_SPANS: Final = 1_000  # Beyond this limit, the two oldest spans are merged.
 
-LATE: Final = 10.0
+MAX_DELAY_SECONDS: Final = 10.0
 """The longest delay of a traffic bucket: two seconds in transit, and more while a model is being fitted."""
 
 
-class Spans:
+class Uptime:
     """The spans of time in which the recorder ran, each from its first to its last event, in recording order."""
 
     def __init__(self) -> None:
         self._spans: list[list[float]] = []
-        self._open = False
+        self._is_open = False
 
     @property
     def newest(self) -> float:
@@ -37,10 +37,10 @@ class Spans:
 
         A late event moves the start only of the first span, so that no span starts before an earlier one.
         """
-        if not self._open:
+        if not self._is_open:
             self._spans.append([at, at])
-            self._open = True
-            if len(self._spans) > _RECORDING_SPANS:
+            self._is_open = True
+            if len(self._spans) > _MAX_SPANS:
                 self._spans[:2] = [[self._spans[0][0], self._spans[1][1]]]
             return
         span = self._spans[-1]
@@ -51,7 +51,7 @@ class Spans:
     def end(self, present: float) -> None:
         """Close the current span, and discard times after `present`, which came from a wrong clock."""
         self._spans = self.snapshot(present)
-        self._open = False
+        self._is_open = False
 
     def covers(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
         """Return a mask of the intervals in which the recorder ran at some point.
@@ -61,15 +61,15 @@ class Spans:
         covered = np.zeros(len(starts), dtype=np.bool_)
         for begin, end in self._spans:
             covered |= (starts + step > begin) & (starts <= min(end, present))
-        if self._open and self._spans:
+        if self._is_open and self._spans:
             covered |= (starts > self._spans[-1][1]) & (starts <= present)
         return covered
 
-    def whole(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
+    def covers_completely(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
         """Return a mask of the intervals that were recorded from start to end, with no data still in transit."""
         ends = [end for _, end in self._spans]
-        if self._open:
-            ends[-1] = present - LATE
+        if self._is_open:
+            ends[-1] = present - MAX_DELAY_SECONDS
         complete = np.zeros(len(starts), dtype=np.bool_)
         for (begin, _), end in zip(self._spans, ends, strict=True):
             complete |= (starts >= begin) & (starts + step <= end)
@@ -81,6 +81,6 @@ class Spans:
 
     def restore(self, spans: list[list[float]]) -> None:
         """Restore a snapshot. The next event starts a new span. Raises ValueError if the snapshot is invalid."""
-        if len(spans) > _RECORDING_SPANS:
+        if len(spans) > _MAX_SPANS:
             raise ValueError(f"{len(spans)} spans")
         self._spans = [[float(begin), float(end)] for begin, end in spans]

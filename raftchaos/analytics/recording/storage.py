@@ -8,21 +8,21 @@ from typing import Final
 
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.clock import Clock
-from raftchaos.errors import DataCorrupt, MachineUnusable
+from raftchaos.errors import DataCorrupt, HostEnvironmentError
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
-_RECORDING_FILE: Final = 96 * 1024 * 1024  # A recording compresses to about a tenth of this.
+_MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # A recording compresses to about a tenth of this.
 
 log = logging.getLogger("raftchaos.analytics")
 
-FILE: Final = "recording"
+FILE_NAME: Final = "recording"
 """The name of the recording in the data directory."""
 
 
 def save(analytics: ChaosAnalytics, folder: Path) -> None:
     """Write the recording atomically, with a checksum. Raises HostEnvironmentError if writing fails."""
-    write_record(folder / FILE, formats.RECORDING, analytics.snapshot())
+    write_record(folder / FILE_NAME, formats.RECORDING, analytics.snapshot())
 
 
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
@@ -35,17 +35,19 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
         HostEnvironmentError: The folder cannot be read or written.
         UnsupportedFormat: The recording has another format version. The file is left in place.
     """
-    path = folder / FILE
+    path = folder / FILE_NAME
     try:
         _check_size(path)
         data = read_record(path, formats.RECORDING, dict)
-        return ChaosAnalytics(clock) if data is None else ChaosAnalytics.restored(data, clock)
+        return ChaosAnalytics(clock) if data is None else ChaosAnalytics.from_snapshot(data, clock)
     except DataCorrupt as error:
-        damaged_path = path.with_name(f"{FILE}.damaged")
+        damaged_path = path.with_name(f"{FILE_NAME}.damaged")
         try:
             path.replace(damaged_path)
         except OSError as rename_error:
-            raise MachineUnusable(f"{error}; and it cannot be set aside: {rename_error.strerror}") from rename_error
+            raise HostEnvironmentError(
+                f"{error}; and it cannot be set aside: {rename_error.strerror}"
+            ) from rename_error
         log.error("%s; it was set aside as %s, and a new recording is started", error, damaged_path)
         return ChaosAnalytics(clock)
 
@@ -55,5 +57,5 @@ def _check_size(path: Path) -> None:
         size = path.stat().st_size
     except OSError:
         return  # `read_record` reports the error, unless the file is simply missing.
-    if size > _RECORDING_FILE:
-        raise DataCorrupt(f"{path} is damaged: found {size} bytes, expected at most {_RECORDING_FILE}")
+    if size > _MAX_FILE_BYTES:
+        raise DataCorrupt(f"{path} is damaged: found {size} bytes, expected at most {_MAX_FILE_BYTES}")

@@ -16,28 +16,28 @@ import numpy.typing as npt
 
 from raftchaos.analytics.series import Floats
 
-Counts = npt.NDArray[np.float64]
-DRAWS: Final = 1000
-LEAST_BLOCKS: Final = 10
+CountMatrix = npt.NDArray[np.float64]
+RESAMPLES: Final = 1000
+MIN_BLOCKS: Final = 10
 """With fewer blocks of time, no interval is computed."""
 _MIN_DEFINED_FRACTION: Final = 0.9
 
 
-def drawn(blocks: Counts, generator: np.random.Generator) -> Counts:
+def resampled_sums(blocks: CountMatrix, generator: np.random.Generator) -> CountMatrix:
     """Resample the rows of `blocks`, and return the column sums of each resample.
 
     `blocks` has the shape (time blocks, columns), and the result has the shape (RESAMPLES, columns).
     """
     count = len(blocks)
     run_length = max(1, round(count ** (1 / 3)))
-    starts = generator.integers(0, count, size=(DRAWS, math.ceil(count / run_length)))
-    block_indices = (starts[:, :, None] + np.arange(run_length)).reshape(DRAWS, -1)[:, :count] % count
-    weights = np.zeros((DRAWS, count))
-    np.add.at(weights, (np.arange(DRAWS)[:, None], block_indices), 1.0)
+    starts = generator.integers(0, count, size=(RESAMPLES, math.ceil(count / run_length)))
+    block_indices = (starts[:, :, None] + np.arange(run_length)).reshape(RESAMPLES, -1)[:, :count] % count
+    weights = np.zeros((RESAMPLES, count))
+    np.add.at(weights, (np.arange(RESAMPLES)[:, None], block_indices), 1.0)
     return np.asarray(weights @ blocks)
 
 
-def quantiles(counts: Counts, values: Floats, q: float) -> Floats:
+def row_quantiles(counts: CountMatrix, values: Floats, q: float) -> Floats:
     """Return the q-quantile of each histogram in `counts`, or NaN for an empty one.
 
     `counts` has the shape (histograms, buckets), and `values` holds the ascending value of each bucket.
@@ -47,7 +47,7 @@ def quantiles(counts: Counts, values: Floats, q: float) -> Floats:
     return np.where(total > 0, values[np.argmax(reaches_quantile, axis=1)], np.nan)
 
 
-def interval(differences: Floats) -> tuple[float, float] | None:
+def percentile_interval(differences: Floats) -> tuple[float, float] | None:
     """Return the central 95% of the resampled differences, or None if more than a tenth of them are NaN."""
     defined = differences[~np.isnan(differences)]
     if len(defined) < len(differences) * _MIN_DEFINED_FRACTION:

@@ -6,33 +6,35 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from raftchaos.analytics.recording.faults import AFTERMATH
+from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS
 from raftchaos.analytics.series import Series
 
-Span = tuple[float, float]
+TimeRange = tuple[float, float]
 """A start and an end, in seconds since the epoch."""
-_OWN: float = 5.0
+_CLOCK_SKEW_SECONDS: float = 5.0
 """The clocks of peers differ, so a task's own faults may appear to extend this far beyond the task."""
 
 
-def troubled(faults: Iterable[Span], start: float, end: float) -> list[Span]:
+def find_disturbances(faults: Iterable[TimeRange], start: float, end: float) -> list[TimeRange]:
     """Return the sorted, disjoint intervals that faults of other tasks may have affected.
 
     Each interval includes the aftermath of its fault. Faults between `start` and `end` belong to the task itself, and
     are ignored.
     """
-    disturbances: list[Span] = []
+    disturbances: list[TimeRange] = []
     for fault_start, fault_end in sorted(faults):
-        if fault_start >= start - _OWN and fault_end <= end + _OWN:
+        if fault_start >= start - _CLOCK_SKEW_SECONDS and fault_end <= end + _CLOCK_SKEW_SECONDS:
             continue
         if disturbances and fault_start <= disturbances[-1][1]:
-            disturbances[-1] = disturbances[-1][0], max(disturbances[-1][1], fault_end + AFTERMATH)
+            disturbances[-1] = disturbances[-1][0], max(disturbances[-1][1], fault_end + AFTERMATH_SECONDS)
         else:
-            disturbances.append((fault_start, fault_end + AFTERMATH))
+            disturbances.append((fault_start, fault_end + AFTERMATH_SECONDS))
     return disturbances
 
 
-def calm_since(disturbances: Iterable[Span], start: float, needed_seconds: float, max_lookback: float) -> float:
+def baseline_start(
+    disturbances: Iterable[TimeRange], start: float, needed_seconds: float, max_lookback: float
+) -> float:
     """Return the time from which there are `needed_seconds` without disturbances until `start`.
 
     The result is at most `max_lookback` seconds before `start`.
@@ -49,7 +51,7 @@ def calm_since(disturbances: Iterable[Span], start: float, needed_seconds: float
     return max(cursor - needed_seconds, start - max_lookback, 0.0)
 
 
-def without(series: Series, disturbances: Iterable[Span], start: float, end: float) -> Series:
+def mask_disturbances(series: Series, disturbances: Iterable[TimeRange], start: float, end: float) -> Series:
     """Return a copy of the series with gaps where there were disturbances before `start` or after `end`.
 
     A step that straddles `start` or `end` also becomes a gap, because it mixes two phases. The step that straddles

@@ -13,26 +13,34 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.relations.measured import Requests, error_share_change, quantile_change
+from raftchaos.analytics.relations.measured import RequestSample, error_ratio_change, quantile_change
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate, Impact
 
-_SHORT: Final = {f"latency_p{share}": f"p{share}" for share in (50, 95, 99)} | {"error_ratio": "share of errors"}
-LEAST_BEFORE: Final = 12
-LEAST_DURING: Final = 3
+_METRIC_LABELS: Final = {f"latency_p{share}": f"p{share}" for share in (50, 95, 99)} | {
+    "error_ratio": "share of errors"
+}
+MIN_READINGS_BEFORE: Final = 12
+MIN_READINGS_DURING: Final = 3
 """With fewer readings before or during the fault, the effect is a difference of means without an interval."""
 _RHO_ITERATIONS: Final = 4
 _MAX_RHO: Final = 0.98
 
 
-def impact_by_control(faulted: Requests, control: Requests, seed: int) -> tuple[Impact, ...]:
+def impact_by_control(faulted: RequestSample, control: RequestSample, seed: int) -> tuple[Impact, ...]:
     """Return the fault's effect on p50 and p95 latency (in ms) and on the error ratio (in percentage points)."""
     effects = [(f"latency_p{round(100 * q)}", "ms", quantile_change(control, faulted, q, seed)) for q in (0.50, 0.95)]
-    errors = error_share_change(control, faulted, seed)
-    effects.append(("error_ratio", "%", _scaled(errors, 100.0)))
+    errors = error_ratio_change(control, faulted, seed)
+    effects.append(("error_ratio", "%", _scale_estimate(errors, 100.0)))
     return tuple(
-        Impact(metric=metric, unit=unit, effect=effect, method="controlGroup", sentence=sentence(metric, unit, effect))
+        Impact(
+            metric=metric,
+            unit=unit,
+            effect=effect,
+            method="controlGroup",
+            sentence=describe_effect(metric, unit, effect),
+        )
         for metric, unit, effect in effects
         if not math.isnan(effect.value)
     )
@@ -61,11 +69,11 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
             f"found {before.sum()} values of {metric} before and {during.sum()} during the fault, expected some of each"
         )
     after = times >= end
-    if before.sum() < LEAST_BEFORE or during.sum() < LEAST_DURING:
+    if before.sum() < MIN_READINGS_BEFORE or during.sum() < MIN_READINGS_DURING:
         effect = Estimate(value=float(values[during].mean() - values[before].mean()))
         lasting = Estimate(value=float(values[after].mean() - values[before].mean())) if after.any() else None
     else:
-        fit = _interrupted(times, values, during, after, series.step)
+        fit = _fit_interrupted_series(times, values, during, after, series.step)
         effect = fit.during
         lasting = fit.after
     return Impact(
@@ -74,13 +82,13 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
         effect=effect,
         lasting=lasting,
         method="interruptedTimeSeries",
-        sentence=sentence(metric, unit, effect),
+        sentence=describe_effect(metric, unit, effect),
     )
 
 
-def sentence(metric: str, unit: str, effect: Estimate) -> str:
+def describe_effect(metric: str, unit: str, effect: Estimate) -> str:
     """Format an effect for a report, such as `+212 ms p95 (95 % 180 to 240)`."""
-    name = _SHORT.get(metric, metric)
+    name = _METRIC_LABELS.get(metric, metric)
     number = f"{effect.value:+.3g}" if abs(effect.value) < 100 else f"{effect.value:+.0f}"
     head = " ".join(word for word in (number, unit, name) if word)
     if effect.low is None or effect.high is None:
@@ -88,12 +96,14 @@ def sentence(metric: str, unit: str, effect: Estimate) -> str:
     return f"{head} (95 % {effect.low:.3g} to {effect.high:.3g})"
 
 
-class _Interrupted(NamedTuple):
+class _Effects(NamedTuple):
     during: Estimate
     after: Estimate | None
 
 
-def _interrupted(times: Floats, values: Floats, during: np.ndarray, after: np.ndarray, step: float) -> _Interrupted:
+def _fit_interrupted_series(
+    times: Floats, values: Floats, during: np.ndarray, after: np.ndarray, step: float
+) -> _Effects:
     """Fit the regression by iterated Prais-Winsten estimation, and return its effects with 95% intervals.
 
     All arrays have the shape (n,), and `during` and `after` are masks. The autocorrelation ρ is estimated from the
@@ -109,13 +119,15 @@ def _interrupted(times: Floats, values: Floats, during: np.ndarray, after: np.nd
     rho = 0.0
     coefficients = np.zeros(design.shape[1])
     for _ in range(_RHO_ITERATIONS):
-        coefficients = np.linalg.lstsq(_quasi(design, rho), _quasi(values[:, None], rho)[:, 0], rcond=None)[0]
+        coefficients = np.linalg.lstsq(
+            _prais_winsten(design, rho), _prais_winsten(values[:, None], rho)[:, 0], rcond=None
+        )[0]
         residuals = values - design @ coefficients
         sum_of_squares = float(residuals @ residuals)
         rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
         rho = min(_MAX_RHO, max(0.0, rho + (1 + 4 * rho) / len(values)))
-    whitened = _quasi(design, rho)
-    target = _quasi(values[:, None], rho)[:, 0]
+    whitened = _prais_winsten(design, rho)
+    target = _prais_winsten(values[:, None], rho)[:, 0]
     coefficients = np.linalg.lstsq(whitened, target, rcond=None)[0]
     residuals = target - whitened @ coefficients
     degrees_of_freedom = len(values) - design.shape[1]
@@ -126,15 +138,15 @@ def _interrupted(times: Floats, values: Floats, during: np.ndarray, after: np.nd
         Estimate(value=float(coefficient), low=float(coefficient - margin), high=float(coefficient + margin))
         for coefficient, margin in zip(coefficients, margins, strict=True)
     )
-    return _Interrupted(during_effect, after_effect[0] if after_effect else None)
+    return _Effects(during_effect, after_effect[0] if after_effect else None)
 
 
-def _quasi(rows: np.ndarray, rho: float) -> np.ndarray:
+def _prais_winsten(rows: np.ndarray, rho: float) -> np.ndarray:
     """Subtract ρ times the previous row from each row, which makes AR(1) errors independent (Prais & Winsten 1954)."""
     return np.vstack([rows[:1] * math.sqrt(1 - rho * rho), rows[1:] - rho * rows[:-1]])
 
 
-def _scaled(estimate: Estimate, factor: float) -> Estimate:
+def _scale_estimate(estimate: Estimate, factor: float) -> Estimate:
     low = estimate.low
     high = estimate.high
     return Estimate(

@@ -6,14 +6,20 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raftchaos.analytics.relations.bootstrap import LEAST_BLOCKS, Counts, drawn, interval, quantiles
+from raftchaos.analytics.relations.bootstrap import (
+    MIN_BLOCKS,
+    CountMatrix,
+    percentile_interval,
+    resampled_sums,
+    row_quantiles,
+)
 from raftchaos.analytics.series import Floats
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Requests:
+class RequestSample:
     """The latencies and errors of a group of requests, in blocks of time such as seconds.
 
     Attributes:
@@ -24,7 +30,7 @@ class Requests:
     """
 
     values: Floats
-    counts: Counts
+    counts: CountMatrix
     errors: Floats
     requests: Floats
 
@@ -38,41 +44,41 @@ class Requests:
 
     def quantile(self, q: float) -> float:
         """Return the q-quantile of all latencies in milliseconds, or NaN if there are none."""
-        return float(quantiles(self.counts.sum(axis=0, keepdims=True), self.values, q)[0])
+        return float(row_quantiles(self.counts.sum(axis=0, keepdims=True), self.values, q)[0])
 
-    def error_share(self) -> float:
+    def error_ratio(self) -> float:
         """Return the fraction of requests that failed, or NaN if there are no requests."""
         total = float(self.requests.sum())
         return float(self.errors.sum()) / total if total else float("nan")
 
 
-def quantile_change(first: Requests, second: Requests, q: float, seed: int) -> Estimate:
+def quantile_change(first: RequestSample, second: RequestSample, q: float, seed: int) -> Estimate:
     """Return the q-quantile of `second` minus that of `first`, in milliseconds. Both must have the same `values`."""
     difference = second.quantile(q) - first.quantile(q)
-    if min(len(first.counts), len(second.counts)) < LEAST_BLOCKS:
+    if min(len(first.counts), len(second.counts)) < MIN_BLOCKS:
         return Estimate(value=difference)
     generator = np.random.default_rng(seed)
     nonempty = (first.counts.sum(axis=0) + second.counts.sum(axis=0)) > 0
     first_quantiles, second_quantiles = (
-        quantiles(drawn(sample.counts[:, nonempty], generator), sample.values[nonempty], q)
+        row_quantiles(resampled_sums(sample.counts[:, nonempty], generator), sample.values[nonempty], q)
         for sample in (first, second)
     )
-    return _estimate(difference, second_quantiles - first_quantiles)
+    return _with_interval(difference, second_quantiles - first_quantiles)
 
 
-def error_share_change(first: Requests, second: Requests, seed: int) -> Estimate:
+def error_ratio_change(first: RequestSample, second: RequestSample, seed: int) -> Estimate:
     """Return the error ratio of `second` minus that of `first`, from -1 to 1."""
-    difference = second.error_share() - first.error_share()
-    if min(len(first.requests), len(second.requests)) < LEAST_BLOCKS:
+    difference = second.error_ratio() - first.error_ratio()
+    if min(len(first.requests), len(second.requests)) < MIN_BLOCKS:
         return Estimate(value=difference)
     generator = np.random.default_rng(seed)
     ratios = []
     for sample in (first, second):
-        sums = drawn(np.column_stack([sample.errors, sample.requests]), generator)
+        sums = resampled_sums(np.column_stack([sample.errors, sample.requests]), generator)
         ratios.append(np.where(sums[:, 1] > 0, sums[:, 0] / np.maximum(sums[:, 1], 1.0), np.nan))
-    return _estimate(difference, ratios[1] - ratios[0])
+    return _with_interval(difference, ratios[1] - ratios[0])
 
 
-def _estimate(difference: float, resampled_differences: Floats) -> Estimate:
-    bounds = interval(resampled_differences)
+def _with_interval(difference: float, resampled_differences: Floats) -> Estimate:
+    bounds = percentile_interval(resampled_differences)
     return Estimate(value=difference) if bounds is None else Estimate(value=difference, low=bounds[0], high=bounds[1])

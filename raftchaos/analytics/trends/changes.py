@@ -8,15 +8,15 @@ from typing import Any
 import numpy as np
 
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
-from raftchaos.analytics.trends.dependence import HIGHEST
+from raftchaos.analytics.trends.dependence import MAX_RHO
 
-SHORTEST = 8
-_PENALTY = 4.0
+MIN_SEGMENT_LENGTH = 8
+_SEGMENT_PENALTY = 4.0
 """The cost of a segment in units of log n: 2 for its line, 1 for its position, and 1 because ρ and σ are estimates."""
-_WINDOW = 9
-_OUTLIER = 3.0
+_MEDIAN_WINDOW = 9
+_CLIP_DEVIATIONS = 3.0
 """Readings are clipped at this many standard deviations from the running median."""
-_ROUNDING = 1e-9
+_ROUNDING_TOLERANCE = 1e-9
 """Variation below this fraction of the largest reading is rounding error."""
 
 
@@ -30,56 +30,61 @@ def change_points(values: Floats) -> list[int]:
     `values` has the shape (n,) and no gaps. The time is O(n²), so callers pass at most 1440 readings.
     """
     count = len(values)
-    if count < 3 * SHORTEST or np.ptp(values) == 0:
+    if count < 3 * MIN_SEGMENT_LENGTH or np.ptp(values) == 0:
         return []
-    rho = steady_rho(values)
+    rho = robust_rho(values)
     whitened = values[1:] - rho * values[:-1]
-    clipped = _tamed(whitened)
+    clipped = _clip_outliers(whitened)
     # If most readings are equal, as with errors or a service that is down, the robust deviation is 0. The ordinary
     # standard deviation is used then.
-    deviation = _deviation(np.diff(clipped))
-    rounding = _ROUNDING * float(np.abs(values).max())
+    deviation = _robust_deviation(np.diff(clipped))
+    rounding = _ROUNDING_TOLERANCE * float(np.abs(values).max())
     if deviation <= rounding:
         deviation = float(np.std(np.diff(whitened)))
     # The difference of two independent values has twice their variance.
     deviation /= np.sqrt(2)
     if deviation <= rounding:
         return []
-    points = _confirmed(values, [point + 1 for point in _partition(clipped / deviation, _PENALTY * np.log(count))])
-    return [_sharpened(values, point) for point in points]
+    points = _prune(
+        values, [point + 1 for point in _optimal_partition(clipped / deviation, _SEGMENT_PENALTY * np.log(count))]
+    )
+    return [_refine_position(values, point) for point in points]
 
 
-def _sharpened(values: Floats, point: int) -> int:
+def _refine_position(values: Floats, point: int) -> int:
     """Move a change point to the nearby index that best separates the two levels.
 
     Whitening can blur the position, and a very recent change may be shorter than the minimum segment.
     """
-    is_last_possible = point == len(values) - SHORTEST
-    nearby = range(point - 2, point + (SHORTEST if is_last_possible else 3))
-    splits = {index: (values[point - SHORTEST : index], values[index : point + SHORTEST]) for index in nearby}
+    is_last_possible = point == len(values) - MIN_SEGMENT_LENGTH
+    nearby = range(point - 2, point + (MIN_SEGMENT_LENGTH if is_last_possible else 3))
+    splits = {
+        index: (values[point - MIN_SEGMENT_LENGTH : index], values[index : point + MIN_SEGMENT_LENGTH])
+        for index in nearby
+    }
     return min(splits, key=lambda index: sum(len(segment) * float(np.var(segment)) for segment in splits[index]))
 
 
-def _confirmed(values: Floats, points: list[int]) -> list[int]:
+def _prune(values: Floats, points: list[int]) -> list[int]:
     """Remove change points by backward elimination, as long as that does not worsen the information criterion.
 
     The criterion estimates ρ again for each set of points. This exposes apparent changes that are really the wandering
     of a series with a higher ρ than first estimated.
     """
-    best_criterion = _criterion(values, points)
+    best_criterion = _information_criterion(values, points)
     while points:
         best_subset = min(
             ([*points[:index], *points[index + 1 :]] for index in range(len(points))),
-            key=lambda subset: _criterion(values, subset),
+            key=lambda subset: _information_criterion(values, subset),
         )
-        if _criterion(values, best_subset) > best_criterion:
+        if _information_criterion(values, best_subset) > best_criterion:
             break
         points = best_subset
-        best_criterion = _criterion(values, best_subset)
+        best_criterion = _information_criterion(values, best_subset)
     return points
 
 
-def _criterion(values: Floats, points: list[int]) -> float:
+def _information_criterion(values: Floats, points: list[int]) -> float:
     """Return n log Σ e² + 4 log n per point, where e are the whitened residuals of a line through each segment."""
     count = len(values)
     residuals = values.copy()
@@ -91,21 +96,21 @@ def _criterion(values: Floats, points: list[int]) -> float:
     sum_of_squares = float(residuals @ residuals)
     rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
     errors = residuals[1:] - rho * residuals[:-1]
-    return count * float(np.log(errors @ errors + 1e-300)) + _PENALTY * float(np.log(count)) * len(points)
+    return count * float(np.log(errors @ errors + 1e-300)) + _SEGMENT_PENALTY * float(np.log(count)) * len(points)
 
 
-def steady_rho(values: Floats) -> float:
+def robust_rho(values: Floats) -> float:
     """Estimate ρ robustly to level shifts, as (median |yₜ₊₂ − yₜ| / median |yₜ₊₁ − yₜ|)² − 1 (Chakar et al. 2017)."""
     lag1_change = np.median(np.abs(np.diff(values)))
     lag2_change = np.median(np.abs(values[2:] - values[:-2]))
-    return float(np.clip((lag2_change / lag1_change) ** 2 - 1, 0.0, HIGHEST)) if lag1_change > 0 else 0.0
+    return float(np.clip((lag2_change / lag1_change) ** 2 - 1, 0.0, MAX_RHO)) if lag1_change > 0 else 0.0
 
 
-def _deviation(values: Floats) -> float:
+def _robust_deviation(values: Floats) -> float:
     return float(MAD_TO_SIGMA * np.median(np.abs(values - np.median(values))))
 
 
-def _tamed(values: Floats) -> Floats:
+def _clip_outliers(values: Floats) -> Floats:
     """Clip the values that are far from the running median, like a Hampel filter."""
     from scipy.ndimage import median_filter
 
@@ -113,12 +118,14 @@ def _tamed(values: Floats) -> Floats:
     smoothed_ends = values.copy()
     smoothed_ends[0] = np.median(values[:3])
     smoothed_ends[-1] = np.median(values[-3:])
-    running_median = median_filter(smoothed_ends, size=_WINDOW, mode="nearest")
-    max_distance = _OUTLIER * (_deviation(values - running_median) or float(np.std(values - running_median)))
+    running_median = median_filter(smoothed_ends, size=_MEDIAN_WINDOW, mode="nearest")
+    max_distance = _CLIP_DEVIATIONS * (
+        _robust_deviation(values - running_median) or float(np.std(values - running_median))
+    )
     return np.asarray(running_median + np.clip(values - running_median, -max_distance, max_distance))
 
 
-def _partition(values: Floats, penalty: float) -> list[int]:
+def _optimal_partition(values: Floats, penalty: float) -> list[int]:
     """Return the segment starts that minimize the penalized cost, by dynamic programming."""
     count = len(values)
     x = np.arange(count, dtype=np.float64) / count
@@ -127,8 +134,8 @@ def _partition(values: Floats, penalty: float) -> list[int]:
     best_cost = np.full(count + 1, np.inf)
     best_cost[0] = -penalty
     last_segment_start = np.zeros(count + 1, dtype=int)
-    for end in range(SHORTEST, count + 1):
-        starts = np.arange(0, end - SHORTEST + 1)
+    for end in range(MIN_SEGMENT_LENGTH, count + 1):
+        starts = np.arange(0, end - MIN_SEGMENT_LENGTH + 1)
         costs = best_cost[starts] + _line_costs(prefix_sums, starts, end) + penalty
         last_segment_start[end] = int(np.argmin(costs))
         best_cost[end] = costs[last_segment_start[end]]

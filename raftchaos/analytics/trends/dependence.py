@@ -12,35 +12,35 @@ import numpy as np
 
 from raftchaos.analytics.series import Floats
 
-HIGHEST = 0.99
+MAX_RHO = 0.99
 """With a higher ρ, no series of the lengths analyzed here allows a conclusion."""
-LOWEST = -0.9
+MIN_RHO = -0.9
 
 
 @dataclass(frozen=True)
-class Dependence:
+class Autocorrelation:
     """The lag-1 autocorrelation ρ of a series of `count` readings."""
 
     rho: float
     count: int
 
     @property
-    def independent(self) -> float:
+    def effective_size(self) -> float:
         """The equivalent number of independent readings for a mean or slope: n (1 − ρ)/(1 + ρ), at most n."""
-        return self.count / self.inflation
+        return self.count / self.variance_inflation
 
     @property
-    def inflation(self) -> float:
+    def variance_inflation(self) -> float:
         """The variance of a slope relative to that from independent readings: (1 + ρ)/(1 − ρ), at least 1."""
         return max(1.0, (1 + self.rho) / (1 - self.rho))
 
     @property
-    def degrees(self) -> float:
+    def degrees_of_freedom(self) -> float:
         """The degrees of freedom of a slope's t statistic: (n − 2)(1 − ρ)/(1 + ρ), at most n − 2."""
-        return (self.count - 2) / self.inflation
+        return (self.count - 2) / self.variance_inflation
 
 
-def dependence(residuals: Floats) -> Dependence:
+def estimate_autocorrelation(residuals: Floats) -> Autocorrelation:
     """Estimate ρ from the residuals of a fitted line, which have the shape (n,) and NaN for gaps.
 
     The sample autocorrelation r₁ of such residuals is too small by about (2 + 4ρ)/n, so the estimate is (n r₁ + 2)/(n −
@@ -51,12 +51,12 @@ def dependence(residuals: Floats) -> Dependence:
     mean_square = float(np.mean(residuals[has_reading] ** 2)) if count else 0.0
     has_pair = has_reading[1:] & has_reading[:-1]
     if count <= 4 or mean_square <= 0 or not has_pair.any():
-        return Dependence(0.0, count)
+        return Autocorrelation(0.0, count)
     sample_rho = float(np.mean(residuals[1:][has_pair] * residuals[:-1][has_pair])) / mean_square
-    return Dependence(float(np.clip((count * sample_rho + 2) / (count - 4), LOWEST, HIGHEST)), count)
+    return Autocorrelation(float(np.clip((count * sample_rho + 2) / (count - 4), MIN_RHO, MAX_RHO)), count)
 
 
-def whitened(columns: Floats, positions: Floats, rho: float) -> Floats:
+def whiten(columns: Floats, positions: Floats, rho: float) -> Floats:
     """Transform rows so that their AR(1) errors become independent (Prais & Winsten 1954).
 
     If row i comes k steps after its predecessor, it becomes (rowᵢ − ρᵏ rowᵢ₋₁)/√((1 − ρ²ᵏ)/(1 − ρ²)), which allows for

@@ -11,9 +11,9 @@ from raftchaos.analytics.forecasts.decomposition import periodic_season
 from raftchaos.analytics.forecasts.seasonality import detrended, seasonal_means
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 
-_ODD = 4.0
+_OUTLIER_DEVIATIONS = 4.0
 """A reading is an outlier if it is this many standard deviations from the median of its phase."""
-_WAVES = 3
+_HARMONICS = 3
 """The number of Fourier terms that approximate the shape of a season."""
 
 
@@ -24,7 +24,7 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     that is the only one at its phase says nothing about a trend and becomes NaN. The residuals about the trend line are
     scaled up for the degrees of freedom that the season has used, so that tests for a trend keep their error rate.
     """
-    outliers = odd_ones(detrended(values), period)
+    outliers = seasonal_outliers(detrended(values), period)
     usable = np.isfinite(values) & ~outliers
     phase = np.arange(len(values)) % period
     paired = usable & (np.bincount(phase[usable], minlength=period) > 1)[phase]
@@ -53,7 +53,7 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     ), outliers
 
 
-def odd_ones(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:
+def seasonal_outliers(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:
     """Return a mask of the readings that are far from the others at the same phase of the season.
 
     `detrended_values` and the mask have the shape (n,). If a phase has only two readings and they disagree, the outlier
@@ -77,13 +77,13 @@ def odd_ones(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:
     distances = np.abs(rows - phase_medians)
     outliers = distances > 0
     if outliers.any():
-        outliers = distances > _ODD * MAD_TO_SIGMA * np.median(distances[distances > 0])
+        outliers = distances > _OUTLIER_DEVIATIONS * MAD_TO_SIGMA * np.median(distances[distances > 0])
     clean_phases = (phase_counts > 1) & ~outliers.any(axis=0)
     ambiguous_phases = np.flatnonzero((phase_counts == 2) & outliers.any(axis=0))
     if clean_phases.sum() <= period / 2:
         return np.zeros(len(detrended_values), dtype=np.bool_)
     if len(ambiguous_phases):
-        angles = 2 * np.pi * np.outer(np.arange(period) / period, np.arange(1, _WAVES + 1))
+        angles = 2 * np.pi * np.outer(np.arange(period) / period, np.arange(1, _HARMONICS + 1))
         basis = np.column_stack([np.ones(period), np.sin(angles), np.cos(angles)])
         fourier_fit = basis @ np.linalg.lstsq(basis[clean_phases], phase_medians[clean_phases], rcond=None)[0]
         closer_cycles = np.nanargmin(np.abs(rows - fourier_fit)[:, ambiguous_phases], axis=0)

@@ -7,38 +7,38 @@ from dataclasses import dataclass
 import numpy as np
 
 from raftchaos.analytics.series import Floats
-from raftchaos.analytics.trends.dependence import Dependence, dependence, whitened
+from raftchaos.analytics.trends.dependence import Autocorrelation, estimate_autocorrelation, whiten
 
 
 @dataclass(frozen=True)
-class Verdict:
+class SlopeTest:
     """The result of a test for a trend."""
 
-    rate: float
+    slope: float
     """The slope per step. For the Mann-Kendall test, this is the Theil-Sen estimator."""
     low: float
     high: float
     """`low` and `high` bound the 95% confidence interval of the slope."""
     statistic: float
     """The test statistic, which has a t distribution if there is no trend."""
-    dependence: Dependence
-    rest: Floats
+    autocorrelation: Autocorrelation
+    residuals: Floats
     """The readings minus the fitted line, with the shape (n,)."""
 
     @property
-    def rising(self) -> float:
+    def probability_rising(self) -> float:
         """The posterior probability that the slope is positive, under a flat prior."""
         from scipy.stats import t
 
-        return float(t.cdf(self.statistic, self.dependence.degrees))
+        return float(t.cdf(self.statistic, self.autocorrelation.degrees_of_freedom))
 
     @property
     def p_value(self) -> float:
         """The two-sided p-value."""
-        return 2 * min(self.rising, 1 - self.rising)
+        return 2 * min(self.probability_rising, 1 - self.probability_rising)
 
 
-def least_squares(positions: Floats, values: Floats, level_shift: Floats | None = None) -> Verdict:
+def least_squares(positions: Floats, values: Floats, level_shift: Floats | None = None) -> SlopeTest:
     """Fit a line with AR(1) errors by feasible generalized least squares, and test its slope.
 
     The residuals of an ordinary fit give ρ, and the line is then fitted again to the whitened readings. The t statistic
@@ -55,29 +55,30 @@ def least_squares(positions: Floats, values: Floats, level_shift: Floats | None 
     if level_shift is not None:
         columns.append(level_shift)
     design = np.stack(columns, axis=1)
-    residuals = _beyond_rounding(values - design @ np.linalg.lstsq(design, values, rcond=None)[0], values)
-    autocorrelation = dependence(_on_grid(positions, residuals))
-    white_design = whitened(design, positions, autocorrelation.rho)
-    white_values = whitened(values, positions, autocorrelation.rho)
+    residuals = _zero_if_rounding_error(values - design @ np.linalg.lstsq(design, values, rcond=None)[0], values)
+    autocorrelation = estimate_autocorrelation(_expand_to_grid(positions, residuals))
+    white_design = whiten(design, positions, autocorrelation.rho)
+    white_values = whiten(values, positions, autocorrelation.rho)
     inverse_gram = np.linalg.inv(white_design.T @ white_design)
     coefficients = inverse_gram @ (white_design.T @ white_values)
     variance = float(np.sum((white_values - white_design @ coefficients) ** 2)) / (len(values) - 2)
     standard_error = float(np.sqrt(variance * inverse_gram[1, 1]))
     slope = float(
-        _beyond_rounding(coefficients[1] * (positions - positions[0]), values)[-1] / (positions[-1] - positions[0])
+        _zero_if_rounding_error(coefficients[1] * (positions - positions[0]), values)[-1]
+        / (positions[-1] - positions[0])
     )
-    margin = float(t.ppf(0.975, autocorrelation.degrees)) * standard_error
-    return Verdict(
+    margin = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * standard_error
+    return SlopeTest(
         slope,
         slope - margin,
         slope + margin,
-        _ratio(slope, standard_error),
+        _test_statistic(slope, standard_error),
         autocorrelation,
         values - design @ coefficients,
     )
 
 
-def mann_kendall(positions: Floats, values: Floats) -> Verdict:
+def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
     """Run the Mann-Kendall test with a correction for autocorrelation, and estimate the Theil-Sen slope.
 
     The statistic is S = Σ sign(yⱼ − yᵢ) over i < j (Mann 1945, Kendall 1975). Its variance is n (n − 1)(2n + 5)/18,
@@ -95,23 +96,28 @@ def mann_kendall(positions: Floats, values: Floats) -> Verdict:
     slopes = np.sort(differences / (positions[second] - positions[first]))
     slope = float(np.median(slopes))
     residuals = values - slope * positions
-    residuals = _beyond_rounding(residuals - np.median(residuals), values)
+    residuals = _zero_if_rounding_error(residuals - np.median(residuals), values)
     ranks = rankdata(residuals)
-    autocorrelation = dependence(_on_grid(positions, ranks - ranks.mean()))
+    autocorrelation = estimate_autocorrelation(_expand_to_grid(positions, ranks - ranks.mean()))
     ties = np.unique(values, return_counts=True)[1]
     variance_numerator = count * (count - 1) * (2 * count + 5) - float(np.sum(ties * (ties - 1) * (2 * ties + 5)))
-    deviation = float(np.sqrt(max(variance_numerator, 0.0) / 18 * autocorrelation.inflation))
+    deviation = float(np.sqrt(max(variance_numerator, 0.0) / 18 * autocorrelation.variance_inflation))
     score = float(np.sum(np.sign(differences)))
     score -= np.sign(score)  # The continuity correction.
-    interval_ranks = float(t.ppf(0.975, autocorrelation.degrees)) * deviation
+    interval_ranks = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * deviation
     low_rank = int(np.clip(np.floor((len(slopes) - interval_ranks) / 2), 0, len(slopes) - 1))
     high_rank = int(np.clip(np.ceil((len(slopes) + interval_ranks) / 2), 0, len(slopes) - 1))
-    return Verdict(
-        slope, float(slopes[low_rank]), float(slopes[high_rank]), _ratio(score, deviation), autocorrelation, residuals
+    return SlopeTest(
+        slope,
+        float(slopes[low_rank]),
+        float(slopes[high_rank]),
+        _test_statistic(score, deviation),
+        autocorrelation,
+        residuals,
     )
 
 
-def drift(increments: Floats) -> Verdict:
+def drift_test(increments: Floats) -> SlopeTest:
     """Test whether the mean of a series' first differences, `increments`, differs from 0.
 
     This suits series that behave like a random walk, such as a counter or a disk that fills. Their residuals from a
@@ -121,27 +127,33 @@ def drift(increments: Floats) -> Verdict:
     from scipy.stats import t
 
     slope = float(increments.mean())
-    residuals = _beyond_rounding(increments - slope, increments)
+    residuals = _zero_if_rounding_error(increments - slope, increments)
     # A strictly monotonic series has a trend, however correlated its increments are.
     autocorrelation = (
-        Dependence(0.0, len(increments)) if increments.min() * increments.max() > 0 else dependence(residuals)
+        Autocorrelation(0.0, len(increments))
+        if increments.min() * increments.max() > 0
+        else estimate_autocorrelation(residuals)
     )
-    standard_error = float(np.std(residuals, ddof=2)) * float(np.sqrt(autocorrelation.inflation / len(increments)))
-    margin = float(t.ppf(0.975, autocorrelation.degrees)) * standard_error
-    return Verdict(slope, slope - margin, slope + margin, _ratio(slope, standard_error), autocorrelation, residuals)
+    standard_error = float(np.std(residuals, ddof=2)) * float(
+        np.sqrt(autocorrelation.variance_inflation / len(increments))
+    )
+    margin = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * standard_error
+    return SlopeTest(
+        slope, slope - margin, slope + margin, _test_statistic(slope, standard_error), autocorrelation, residuals
+    )
 
 
-def _ratio(estimate: float, standard_error: float) -> float:
+def _test_statistic(estimate: float, standard_error: float) -> float:
     """Return the estimate in standard errors, or a very large number with its sign if the fit is perfect."""
     return estimate / standard_error if standard_error > 0 else float(np.sign(estimate)) * 1e6
 
 
-def _beyond_rounding(residuals: Floats, values: Floats) -> Floats:
+def _zero_if_rounding_error(residuals: Floats, values: Floats) -> Floats:
     """Return zeros if the residuals are only the rounding errors of a perfect fit, which would look correlated."""
     return residuals if np.abs(residuals).max() > 1e-9 * np.abs(values).max() else np.zeros_like(residuals)
 
 
-def _on_grid(positions: Floats, values: Floats) -> Floats:
+def _expand_to_grid(positions: Floats, values: Floats) -> Floats:
     """Return an array with each value at its step number, and NaN for the missing steps."""
     indices = np.round(positions - positions[0]).astype(int)
     grid = np.full(int(indices[-1]) + 1, np.nan)

@@ -17,51 +17,51 @@ from raftchaos.analytics.forecasts.seasonality import MAX_KNOTS, find_periods, s
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
 from raftchaos.analytics.trends.changes import change_points
-from raftchaos.analytics.trends.dependence import Dependence
+from raftchaos.analytics.trends.dependence import Autocorrelation
 from raftchaos.analytics.trends.seasons import without_season
-from raftchaos.analytics.trends.significance import Verdict, drift, least_squares, mann_kendall
-from raftchaos.model.api.analytics import ChangePoint, Direction, Trend
+from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall
+from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection
 
-MOST_POINTS = 1_440
+MAX_POINTS = 1_440
 """A longer series is downsampled to at most this many means."""
-LEAST_READINGS = 10
-LEAST_INDEPENDENT = 8.0
+MIN_READINGS = 10
+MIN_EFFECTIVE_SIZE = 8.0
 """With a smaller effective sample size, the tests exceed their nominal error rate."""
-LEVEL = 0.05
+SIGNIFICANCE_LEVEL = 0.05
 """The two-sided significance level of the trend tests."""
-LEAST_CHANGE = 1.0
+MIN_CHANGE_DEVIATIONS = 1.0
 """A trend must change the series by more than this many robust standard deviations of its residuals."""
-SWING = 0.3
+VOLATILITY_THRESHOLD = 0.3
 """A series without a trend is volatile if its standard deviation exceeds this fraction of its median."""
-_BETTER = 4.0
+_LEVEL_SHIFT_PENALTY = 4.0
 """The cost of a level shift in the information criterion, in units of log n. Change points have the same cost."""
-_DRIFT = 1e-3
+_DRIFT_SIGNIFICANCE_LEVEL = 1e-3
 """The two-sided significance level of the drift test. It is stricter, since that test rejects more easily."""
-_STRAY = 10.0
-_FEW = 0.01
-_HEAVY_TAILS = 3.0
+_OUTLIER_DEVIATIONS = 10.0
+_MAX_OUTLIER_FRACTION = 0.01
+_HEAVY_TAIL_KURTOSIS = 3.0
 """If the excess kurtosis of the residuals is higher, the rank-based Mann-Kendall test decides."""
 _HOUR = 3_600.0
 _DAY = 86_400.0
-_ROUNDING = 1e-9
-_CLEAR = 0.3
+_ROUNDING_TOLERANCE = 1e-9
+_MIN_SHIFT_VARIANCE_FRACTION = 0.3
 """A level shift may hide a season if it explains this fraction of the variance that a line and a season leave."""
-_UNITS = (
+_RATE_UNITS = (
     (730 * 24, "a year", 365.25 * 24),
     (72, "a day", 24.0),
     (0.5, "an hour", 1.0),
     (0, "a minute", 1 / 60),
 )
 """The units for rates, as (minimum length of the series in hours, wording, hours per unit)."""
-_Test = Literal["generalisedLeastSquares", "mannKendall"]
+_TestName = Literal["generalisedLeastSquares", "mannKendall"]
 
 
-class _Rest(NamedTuple):
+class _AdjustedSeries(NamedTuple):
     """A seasonally adjusted series."""
 
     periods: tuple[int, ...]
     values: Floats
-    odd: npt.NDArray[np.bool_]
+    outliers: npt.NDArray[np.bool_]
     """A mask of the readings that are outliers for their phase of a season."""
     changes: list[int]
     """The change points, as indices into the downsampled values."""
@@ -81,63 +81,63 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
       median. The confidence is the probability that the true deviation is on that side.
     - *unknown* with fewer than 10 readings, or an effective sample size below 8.
     """
-    series = _spaced(series)
-    periods, adjusted, outliers, change_indices, _ = _without_seasons(series)
-    times, values, step = condensed(series.times, np.where(outliers, np.nan, adjusted), series.step)
-    if len(values) < LEAST_READINGS:
-        sentence = f"not enough data: {reading_count(len(values))}, at least {LEAST_READINGS} are needed"
-        return _without(metric, "unknown", 0.0, len(values), sentence)
+    series = _resample_sparse(series)
+    periods, adjusted, outliers, change_indices, _ = _remove_seasons(series)
+    times, values, step = downsample(series.times, np.where(outliers, np.nan, adjusted), series.step)
+    if len(values) < MIN_READINGS:
+        sentence = f"not enough data: {reading_count(len(values))}, at least {MIN_READINGS} are needed"
+        return _untested_trend(metric, "unknown", 0.0, len(values), sentence)
     if np.ptp(values) == 0:
         if np.nanmax(series.values) > np.nanmin(series.values):
             sentence = f"{metric} only follows its seasonal pattern, around {values[0]:.4g}"
         else:
             sentence = f"{metric} never changed: it is {values[0]:g}"
-        return _without(metric, "stable", 1.0, len(values), sentence)
+        return _untested_trend(metric, "stable", 1.0, len(values), sentence)
 
     # `decisive_fit` determines the direction, and `rate_fit` the reported rate. First try a line with a level shift.
     positions = np.round((times - times[0]) / step)
-    changes = _changes(series, adjusted, change_indices)
-    level_shift, preamble = _apart(times, values, changes, metric)
+    changes = _describe_changes(series, adjusted, change_indices)
+    level_shift, preamble = _best_level_shift(times, values, changes, metric)
     decisive_fit = rate_fit = least_squares(positions, values, level_shift)
-    test: _Test = "generalisedLeastSquares"
+    test: _TestName = "generalisedLeastSquares"
 
     # Without a useful level shift, fit a plain line. The rate then comes from the robust Theil-Sen estimator.
-    if level_shift is None or _says_little(decisive_fit):
+    if level_shift is None or _is_inconclusive(decisive_fit):
         preamble = ""
         linear_fit = least_squares(positions, values)
         rate_fit = mann_kendall(positions, values)
-        if _kurtosis(linear_fit.rest) > _HEAVY_TAILS:
+        if _excess_kurtosis(linear_fit.residuals) > _HEAVY_TAIL_KURTOSIS:
             test = "mannKendall"
         decisive_fit = rate_fit if test == "mannKendall" else linear_fit
         # The slopes can disagree, for example for errors, where both readings of most pairs are 0.
-        if rate_fit.rate * linear_fit.rate <= 0:
+        if rate_fit.slope * linear_fit.slope <= 0:
             rate_fit = decisive_fit
 
     # If the residuals are too correlated for a line, test for drift, or else analyze only the latest segment.
-    if _says_little(decisive_fit):
+    if _is_inconclusive(decisive_fit):
         increments = np.diff(values) / np.diff(positions)
-        jumps = _strays(increments)  # A counter jumps when its process restarts.
-        drift_fit = drift(increments[~jumps])
-        if drift_fit.p_value < _DRIFT and not _says_little(drift_fit):
+        jumps = _isolated_outliers(increments)  # A counter jumps when its process restarts.
+        drift_fit = drift_test(increments[~jumps])
+        if drift_fit.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _is_inconclusive(drift_fit):
             decisive_fit = rate_fit = drift_fit
             test = "generalisedLeastSquares"
             jump_count = int(jumps.sum())
             noun = "leap" if jump_count == 1 else "leaps"
             preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
         elif changes and not periods:
-            latest_trend = _latest(series, changes, metric)
+            latest_trend = _trend_since_last_change(series, changes, metric)
             if latest_trend.direction != "unknown":
                 return latest_trend
 
     level = float(np.median(np.abs(values)))
-    direction, confidence = _direction(decisive_fit, level, abs(decisive_fit.rate) * float(positions[-1]))
+    direction, confidence = _classify(decisive_fit, level, abs(decisive_fit.slope) * float(positions[-1]))
     steps_per_hour = _HOUR / step
-    description = _sentence(
+    description = _describe_trend(
         "it" if preamble.endswith("that ") else metric,
         direction,
         confidence,
         decisive_fit,
-        rate_fit.rate * steps_per_hour,
+        rate_fit.slope * steps_per_hour,
         float(np.ptp(times)),
         is_seasonal=bool(periods),
         is_mostly_zero=level == 0,
@@ -146,24 +146,26 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         metric=metric,
         direction=direction,
         confidence=confidence,
-        rate_per_hour=rate_fit.rate * steps_per_hour,
+        rate_per_hour=rate_fit.slope * steps_per_hour,
         rate_low=rate_fit.low * steps_per_hour,
         rate_high=rate_fit.high * steps_per_hour,
         p_value=min(1.0, decisive_fit.p_value),
         test=test,
-        swing=float(np.std(decisive_fit.rest)) / level if level > 0 else 0.0,
+        swing=float(np.std(decisive_fit.residuals)) / level if level > 0 else 0.0,
         readings=len(values),
-        independent=decisive_fit.dependence.independent,
+        independent=decisive_fit.autocorrelation.effective_size,
         change_points=changes,
-        sentence=preamble + description + _of_strays(values, decisive_fit.rest),
+        sentence=preamble + description + _outlier_note(values, decisive_fit.residuals),
     )
 
 
-def _says_little(fit: Verdict) -> bool:
-    return fit.dependence.independent < LEAST_INDEPENDENT
+def _is_inconclusive(fit: SlopeTest) -> bool:
+    return fit.autocorrelation.effective_size < MIN_EFFECTIVE_SIZE
 
 
-def _apart(times: Floats, values: Floats, changes: tuple[ChangePoint, ...], metric: str) -> tuple[Floats | None, str]:
+def _best_level_shift(
+    times: Floats, values: Floats, changes: tuple[ChangePoint, ...], metric: str
+) -> tuple[Floats | None, str]:
     """Find the temporary or permanent level shift that fits the readings best.
 
     Return an indicator of shape (n,) that is 1 during the shift, and the start of a sentence that describes it. Return
@@ -175,7 +177,7 @@ def _apart(times: Floats, values: Floats, changes: tuple[ChangePoint, ...], metr
     indicator = None
     preamble = ""
     # The shift must beat the line by its penalty in n log(squares).
-    best_squares *= float(len(values)) ** (-_BETTER / len(values))
+    best_squares *= float(len(values)) ** (-_LEVEL_SHIFT_PENALTY / len(values))
     temporary_shifts = [(change, later.at) for change, later in itertools.pairwise(changes)]
     for change, end in [*temporary_shifts, *((change, np.inf) for change in changes)]:
         shifted = (times >= change.at) & (times < end)
@@ -190,20 +192,20 @@ def _apart(times: Floats, values: Floats, changes: tuple[ChangePoint, ...], metr
     return indicator, preamble
 
 
-def _without_seasons(series: Series) -> _Rest:
+def _remove_seasons(series: Series) -> _AdjustedSeries:
     """Remove the detected seasons from a series.
 
     A permanent level shift can hide a daily season or look like a weekly one. Seasons are therefore also detected with
     the shift removed, and the result with the better BIC is used.
     """
-    plain = _rest_of(series, np.zeros(len(series)))
-    if (shift := _moved_for_good(series)) is None:
+    plain = _adjust(series, np.zeros(len(series)))
+    if (shift := _permanent_shift(series)) is None:
         return plain
-    with_shift = _rest_of(series, shift)
+    with_shift = _adjust(series, shift)
     return with_shift if with_shift.periods and with_shift.criterion < plain.criterion else plain
 
 
-def _rest_of(series: Series, shift: Floats) -> _Rest:
+def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
     """Detect and remove seasons. `shift`, of shape (n,), is subtracted beforehand and added back afterward."""
     periods = find_periods(Series(series.times, series.values - shift, series.step))
     adjusted = series.values - shift
@@ -211,17 +213,17 @@ def _rest_of(series: Series, shift: Floats) -> _Rest:
     for period in periods:
         adjusted, period_outliers = without_season(adjusted, period)
         outliers |= period_outliers
-    values = condensed(series.times, adjusted + shift, series.step)[1]
+    values = downsample(series.times, adjusted + shift, series.step)[1]
     change_indices = change_points(values)
     squares = sum(
         float(np.sum((segment - segment.mean()) ** 2)) for segment in np.split(values, change_indices) if len(segment)
     )
-    parameters = _BETTER * len(change_indices) + sum(min(period, MAX_KNOTS) for period in periods)
+    parameters = _LEVEL_SHIFT_PENALTY * len(change_indices) + sum(min(period, MAX_KNOTS) for period in periods)
     criterion = len(values) * np.log(squares + 1e-300) + parameters * np.log(len(values) + 1)
-    return _Rest(periods, adjusted + shift, outliers, change_indices, float(criterion))
+    return _AdjustedSeries(periods, adjusted + shift, outliers, change_indices, float(criterion))
 
 
-def _moved_for_good(series: Series) -> Floats | None:
+def _permanent_shift(series: Series) -> Floats | None:
     """Return the step function that best explains what a line and a daily season leave, or None if it is small.
 
     The result has the shape (n,) and is 0 before the step. The line and the season are projected out of both the
@@ -250,9 +252,11 @@ def _moved_for_good(series: Series) -> Floats | None:
     norm_terms = presence * (1 - (2 * suffix_sums(presence) - 1) / np.maximum(presence.sum(axis=0), 1))
     step_norms = suffix_sums(norm_terms.reshape(-1)[:count]) - suffix_sums(line) ** 2 / (line @ line)
 
-    heights = np.divide(suffix_sums(residuals), step_norms, out=np.zeros(count), where=step_norms > _ROUNDING * count)
+    heights = np.divide(
+        suffix_sums(residuals), step_norms, out=np.zeros(count), where=step_norms > _ROUNDING_TOLERANCE * count
+    )
     explained = heights * suffix_sums(residuals)
-    if explained.max() <= _CLEAR * float(residuals @ residuals):
+    if explained.max() <= _MIN_SHIFT_VARIANCE_FRACTION * float(residuals @ residuals):
         return None
     # With two days of data, a step on either day fits equally well. The larger jump between readings breaks the tie.
     jumps = np.nan_to_num(np.abs(np.diff(series.values, prepend=np.nan)))
@@ -260,7 +264,7 @@ def _moved_for_good(series: Series) -> Floats | None:
     return np.where(np.arange(count) >= best, heights[best], 0.0)
 
 
-def _latest(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Trend:
+def _trend_since_last_change(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Trend:
     """Return the trend since the last change point, which is the relevant one if there is no overall trend."""
     since = changes[-1].at
     trend = find_trend(series.between(since, np.inf), metric)
@@ -268,7 +272,7 @@ def _latest(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Tr
     return replace(trend, change_points=changes, sentence=f"since its last change, {elapsed} ago: {trend.sentence}")
 
 
-def _spaced(series: Series) -> Series:
+def _resample_sparse(series: Series) -> Series:
     """Average a sparse series over the median distance between its readings.
 
     Autocorrelation can only be estimated from readings in adjacent steps.
@@ -283,14 +287,14 @@ def _spaced(series: Series) -> Series:
     return Series.regular(float(series.times[0]), series.step * spacing, means)
 
 
-def condensed(times: Floats, values: Floats, step: float) -> tuple[Floats, Floats, float]:
+def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floats, float]:
     """Return the times and values without gaps, and their step.
 
     More than `MAX_POINTS` readings are averaged in equal blocks. A block is dropped unless more than half of it has
     readings.
     """
     has_reading = np.isfinite(values)
-    block_size = math.ceil(len(values) / MOST_POINTS) if has_reading.sum() > MOST_POINTS else 1
+    block_size = math.ceil(len(values) / MAX_POINTS) if has_reading.sum() > MAX_POINTS else 1
     if block_size == 1:
         return times[has_reading], values[has_reading], step
     block = np.arange(len(values)) // block_size
@@ -301,7 +305,7 @@ def condensed(times: Floats, values: Floats, step: float) -> tuple[Floats, Float
     return starts, sums[is_usable] / counts[is_usable], step * block_size
 
 
-def _direction(fit: Verdict, level: float, total_change: float) -> tuple[Direction, float]:
+def _classify(fit: SlopeTest, level: float, total_change: float) -> tuple[TrendDirection, float]:
     """Return the direction of a trend and the confidence in it.
 
     Args:
@@ -309,27 +313,29 @@ def _direction(fit: Verdict, level: float, total_change: float) -> tuple[Directi
         level: The median of the absolute readings.
         total_change: The absolute change of the line from the first reading to the last.
     """
-    if _says_little(fit):
+    if _is_inconclusive(fit):
         return "unknown", 0.0
     # With thousands of readings, even a tiny slope is significant. Days always differ a little, so that is no trend.
-    spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.rest - np.median(fit.rest))))
-    probability_rising = fit.rising if total_change > LEAST_CHANGE * spread else 0.5
-    if probability_rising > 1 - LEVEL / 2:
+    spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.residuals - np.median(fit.residuals))))
+    probability_rising = fit.probability_rising if total_change > MIN_CHANGE_DEVIATIONS * spread else 0.5
+    if probability_rising > 1 - SIGNIFICANCE_LEVEL / 2:
         return "increasing", probability_rising
-    if probability_rising < LEVEL / 2:
+    if probability_rising < SIGNIFICANCE_LEVEL / 2:
         return "decreasing", 1 - probability_rising
-    probability_stable = _calm(fit.rest[~_strays(fit.rest)], fit.dependence, level)
+    probability_stable = _probability_stable(
+        fit.residuals[~_isolated_outliers(fit.residuals)], fit.autocorrelation, level
+    )
     return ("stable", probability_stable) if probability_stable >= 0.5 else ("volatile", 1 - probability_stable)
 
 
-def _strays(values: Floats) -> npt.NDArray[np.bool_]:
+def _isolated_outliers(values: Floats) -> npt.NDArray[np.bool_]:
     """Return a mask of the extreme values if they are rare, so that a single one does not make a series volatile."""
     distances = np.abs(values - np.median(values))
-    is_extreme = distances > _STRAY * MAD_TO_SIGMA * np.median(distances)
-    return is_extreme if is_extreme.mean() <= _FEW else np.zeros(len(values), dtype=np.bool_)
+    is_extreme = distances > _OUTLIER_DEVIATIONS * MAD_TO_SIGMA * np.median(distances)
+    return is_extreme if is_extreme.mean() <= _MAX_OUTLIER_FRACTION else np.zeros(len(values), dtype=np.bool_)
 
 
-def _calm(residuals: Floats, autocorrelation: Dependence, level: float) -> float:
+def _probability_stable(residuals: Floats, autocorrelation: Autocorrelation, level: float) -> float:
     """Return the probability that the true standard deviation is below `VOLATILITY_THRESHOLD` times `level`.
 
     The scaled sample variance has a χ² distribution. Under AR(1) errors, its effective degrees of freedom are (n − 2)(1
@@ -340,10 +346,10 @@ def _calm(residuals: Floats, autocorrelation: Dependence, level: float) -> float
     if level <= 0:
         return 0.0
     degrees = max(1.0, (autocorrelation.count - 2) * (1 - autocorrelation.rho**2) / (1 + autocorrelation.rho**2))
-    return float(chi2.sf(degrees * float(np.var(residuals)) / (SWING * level) ** 2, degrees))
+    return float(chi2.sf(degrees * float(np.var(residuals)) / (VOLATILITY_THRESHOLD * level) ** 2, degrees))
 
 
-def _kurtosis(residuals: Floats) -> float:
+def _excess_kurtosis(residuals: Floats) -> float:
     """Return the kurtosis of the residuals minus that of a normal distribution, which is 3."""
     largest = float(np.abs(residuals).max())
     if largest == 0:
@@ -352,14 +358,14 @@ def _kurtosis(residuals: Floats) -> float:
     return float(np.mean(residuals**4)) / float(np.mean(residuals**2)) ** 2 - 3
 
 
-def _changes(series: Series, adjusted: Floats, change_indices: list[int]) -> tuple[ChangePoint, ...]:
+def _describe_changes(series: Series, adjusted: Floats, change_indices: list[int]) -> tuple[ChangePoint, ...]:
     """Return the time of each change point in `adjusted`, with the levels before and after it.
 
     The seasonal component of the shorter segment is added to both levels, so that they resemble values that users have
     actually seen.
     """
-    times, values, _ = condensed(series.times, adjusted, series.step)
-    seasons = condensed(series.times, series.values - adjusted, series.step)[1]
+    times, values, _ = downsample(series.times, adjusted, series.step)
+    seasons = downsample(series.times, series.values - adjusted, series.step)[1]
     bounds = [0, *change_indices, len(values)]
     changes = []
     for begin, point, end in zip(bounds, change_indices, bounds[2:], strict=False):
@@ -374,18 +380,18 @@ def _changes(series: Series, adjusted: Floats, change_indices: list[int]) -> tup
     return tuple(changes)
 
 
-def _of_strays(values: Floats, residuals: Floats) -> str:
+def _outlier_note(values: Floats, residuals: Floats) -> str:
     """Return a clause that mentions isolated outliers, or "" if there are none."""
     if len(residuals) != len(values) or not np.median(np.abs(values)):
         return ""
-    count = int(_strays(residuals).sum())
+    count = int(_isolated_outliers(residuals).sum())
     if not count:
         return ""
     most_extreme = values[int(np.argmax(np.abs(residuals - np.median(residuals))))]
     return f"; {count} reading{' is' if count == 1 else 's are'} far from the rest, such as {most_extreme:.7g}"
 
 
-def _without(metric: str, direction: Direction, confidence: float, readings: int, sentence: str) -> Trend:
+def _untested_trend(metric: str, direction: TrendDirection, confidence: float, readings: int, sentence: str) -> Trend:
     return Trend(
         metric=metric,
         direction=direction,
@@ -402,28 +408,28 @@ def _without(metric: str, direction: Direction, confidence: float, readings: int
     )
 
 
-def _sentence(
+def _describe_trend(
     metric: str,
-    direction: Direction,
+    direction: TrendDirection,
     confidence: float,
-    fit: Verdict,
+    fit: SlopeTest,
     per_hour: float,
     seconds: float,
     *,
     is_seasonal: bool,
     is_mostly_zero: bool,
 ) -> str:
-    effective_size = fit.dependence.independent
+    effective_size = fit.autocorrelation.effective_size
     if direction == "unknown":
-        count = fit.dependence.count
+        count = fit.autocorrelation.count
         return f"not enough independent data: the {count} readings say as much as {effective_size:.0f} would"
     confidence_text = f"{100 * min(confidence, 0.9999):.4g} % sure"
     if direction in ("increasing", "decreasing"):
-        unit, hours = next((unit, hours) for min_hours, unit, hours in _UNITS if seconds >= min_hours * _HOUR)
+        unit, hours = next((unit, hours) for min_hours, unit, hours in _RATE_UNITS if seconds >= min_hours * _HOUR)
         return f"{metric} is {direction} by {abs(per_hour) * hours:.3g} {unit} ({confidence_text})"
     comparison = "less" if direction == "stable" else "more"
     qualifier = "apart from its seasons " if is_seasonal else ""
-    variation = f"{qualifier}it varies by {comparison} than {100 * SWING:.0f} % of its median"
+    variation = f"{qualifier}it varies by {comparison} than {100 * VOLATILITY_THRESHOLD:.0f} % of its median"
     if is_mostly_zero:
         return f"{metric} is {direction}: no trend, and most of its readings are 0"
     return f"{metric} is {direction}: no trend, and {variation} ({confidence_text})"

@@ -15,32 +15,32 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.address import is_address
+from raftchaos.address import is_ip_address
 from raftchaos.api.toxiproxy.errors import (
     Json,
     bad_body,
-    fields_of,
-    flag_of,
-    missing,
-    no_proxy,
-    no_toxic,
-    node_name,
+    bool_field,
+    format_value,
+    internal_proxy_name,
+    missing_field,
+    object_fields,
     proxy_exists,
-    shown,
-    text_of,
+    proxy_not_found,
+    string_field,
     toxic_exists,
+    toxic_not_found,
 )
-from raftchaos.api.toxiproxy.toxics import DISABLED, Toxic, read_toxic, with_attributes
-from raftchaos.core.caller_proxies import CallerFaults, CallerProxies
+from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS, Toxic, parse_toxic, with_attributes
+from raftchaos.core.caller_proxies import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.core.service_records import ProxyRecord
-from raftchaos.errors import MachineUnusable, RaftchaosError, Refused
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, Refused
 
 _DISABLED_LABEL = "disabled"
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ProxyDefinition:
     """A proxy as a client has defined it."""
 
     name: str
@@ -49,45 +49,45 @@ class Wanted:
     enabled: bool
 
 
-class Collection:
+class ProxyCollection:
     """All proxies of a peer, as toxiproxy's clients see them.
 
     Changes are serialized by a lock. A toxic disappears when the peer reverts its fault by itself.
     """
 
-    def __init__(self, proxies: CallerProxies, faults: CallerFaults) -> None:
+    def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
         self._proxies = proxies
         self._faults = faults
-        self._planned: dict[str, Wanted] = {}
-        self._made: set[str] = set()  # Proxies that clients have bound since the peer started.
+        self._unbound: dict[str, ProxyDefinition] = {}
+        self._bound_since_start: set[str] = set()  # Proxies that clients have bound since the peer started.
         self._toxics: dict[str, dict[str, Toxic]] = {}  # By proxy and name, in order of creation.
-        self._disabled: dict[str, str] = {}  # By proxy.
-        self._count = 0
-        self._turn = asyncio.Lock()
+        self._disabling_fault_keys: dict[str, str] = {}  # By proxy.
+        self._last_toxic_order = 0
+        self._lock = asyncio.Lock()
 
     # ---- Queries
 
-    async def counted(self) -> Sequence[ProxyRecord]:
+    async def proxies_with_counters(self) -> Sequence[ProxyRecord]:
         """Return the proxies with their traffic counters."""
-        return await self._proxies.counted()
+        return await self._proxies.proxies_with_stats()
 
     def proxies(self) -> dict[str, Json]:
         """Return the JSON form of all proxies, by name."""
-        return {name: self._view(proxy) for name, proxy in self._all().items()}
+        return {name: self._view(proxy) for name, proxy in self._definitions().items()}
 
     def proxy(self, name: str) -> Json:
         """Return the JSON form of a proxy. Raise NotFound for an unknown name."""
-        return self._view(self._known(name))
+        return self._view(self._require_proxy(name))
 
     def toxics(self, proxy: str) -> list[Json]:
         """Return the JSON form of a proxy's toxics. Raise NotFound for an unknown proxy."""
-        self._known(proxy)
-        return self._listed(proxy)
+        self._require_proxy(proxy)
+        return self._toxic_views(proxy)
 
     def toxic(self, proxy: str, name: str) -> Json:
         """Return the JSON form of a toxic. Raise NotFound for an unknown proxy or toxic."""
-        self._known(proxy)
-        return self._toxic(proxy, name).view()
+        self._require_proxy(proxy)
+        return self._require_toxic(proxy, name).view()
 
     # ---- Changes to proxies
 
@@ -99,9 +99,9 @@ class Collection:
             Conflict: A proxy of that name exists.
             HostEnvironmentError: The proxy cannot listen at its address.
         """
-        definition = _read_proxy(fields_of(body))
-        async with self._turn:
-            if self._is_old(definition.name):
+        definition = _parse_proxy(object_fields(body))
+        async with self._lock:
+            if self._is_from_previous_run(definition.name):
                 await self._remove(definition.name)
             if self._find(definition.name):
                 raise proxy_exists()
@@ -117,26 +117,26 @@ class Collection:
             Refused: The peer does not allow the change.
             HostEnvironmentError: The proxy cannot listen at the new address. It remains unchanged.
         """
-        async with self._turn:
-            current = self._known(name)
-            fields = fields_of(body)
-            listen = text_of(fields, "listen") or current.listen
-            upstream = text_of(fields, "upstream") or current.upstream
-            definition = Wanted(name, listen, upstream, flag_of(fields, "enabled", current.enabled))
-            if name in self._planned:
-                await self._plan(definition)
-            elif not await self._moves(definition):
-                await self._enable(name, definition.enabled)
+        async with self._lock:
+            current = self._require_proxy(name)
+            fields = object_fields(body)
+            listen = string_field(fields, "listen") or current.listen
+            upstream = string_field(fields, "upstream") or current.upstream
+            definition = ProxyDefinition(name, listen, upstream, bool_field(fields, "enabled", current.enabled))
+            if name in self._unbound:
+                await self._define(definition)
+            elif not await self._would_change_addresses(definition):
+                await self._set_enabled(name, definition.enabled)
             elif definition.enabled:
-                await self._move(definition)
+                await self._change_addresses(definition)
             else:
-                await self._withdraw(definition)
+                await self._unbind(definition)
             return self.proxy(name)
 
     async def delete(self, name: str) -> None:
         """Remove a proxy and its toxics. Raise NotFound if it is unknown, and Refused if the peer must keep it."""
-        async with self._turn:
-            self._known(name)
+        async with self._lock:
+            self._require_proxy(name)
             await self._remove(name)
 
     async def populate(self, body: Any, populated: list[Json]) -> None:
@@ -149,13 +149,13 @@ class Collection:
             UsageError: The body is invalid. Nothing has changed.
             HostEnvironmentError: A proxy cannot listen at its address. The proxies before it remain.
         """
-        if not isinstance(body, list) or len(body) > limits.PROXIES:
-            raise bad_body(f"expected a list of at most {limits.PROXIES} proxies")
+        if not isinstance(body, list) or len(body) > limits.MAX_PROXIES:
+            raise bad_body(f"expected a list of at most {limits.MAX_PROXIES} proxies")
         proxies = [
-            _read_proxy(fields_of(item, f"proxy {number}"), f" at proxy {number}")
+            _parse_proxy(object_fields(item, f"proxy {number}"), f" at proxy {number}")
             for number, item in enumerate(body, 1)
         ]
-        async with self._turn:
+        async with self._lock:
             added = False
             try:
                 for definition in proxies:
@@ -163,24 +163,24 @@ class Collection:
                     if current is None:
                         await self._add(definition, persist=False)
                         added = True
-                    elif await self._differs(current, definition):
+                    elif await self._needs_replacement(current, definition):
                         await self._replace(definition)
                     populated.append(self.proxy(definition.name))
             finally:
                 if added:  # Persist all new proxies with a single write to disk.
-                    await self._proxies.keep()
+                    await self._proxies.persist()
 
     async def reset(self) -> None:
         """Enable all proxies and remove all toxics. If one cannot listen, finish the rest and raise its error."""
         first_error: RaftchaosError | None = None
-        async with self._turn:
-            for name, proxy in self._all().items():
-                await self._clear(name)
+        async with self._lock:
+            for name, proxy in self._definitions().items():
+                await self._remove_toxics(name)
                 try:
-                    if name in self._planned:
-                        await self._plan(replace(proxy, enabled=True))
+                    if name in self._unbound:
+                        await self._define(replace(proxy, enabled=True))
                     else:
-                        await self._enable(name, True)
+                        await self._set_enabled(name, True)
                 except RaftchaosError as error:
                     first_error = first_error or error
         if first_error is not None:
@@ -197,16 +197,19 @@ class Collection:
             Conflict: The proxy has a toxic of that name.
             Halted: A halt is in force.
         """
-        async with self._turn:
-            self._known(proxy)
-            toxic = read_toxic(body)
-            if toxic.name in self._of(proxy):
+        async with self._lock:
+            self._require_proxy(proxy)
+            toxic = parse_toxic(body)
+            if toxic.name in self._current_toxics(proxy):
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
-            if len(self._faults.active()) + sum(len(self._of(name)) for name in self._planned) >= limits.TOXICS:
-                raise Refused(f"this peer has {limits.TOXICS} toxics, which is the maximum")
-            self._count += 1
-            return await self._put(proxy, replace(toxic, order=self._count))
+            if (
+                len(self._faults.active_keys()) + sum(len(self._current_toxics(name)) for name in self._unbound)
+                >= limits.MAX_TOXICS
+            ):
+                raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
+            self._last_toxic_order += 1
+            return await self._apply_toxic(proxy, replace(toxic, order=self._last_toxic_order))
 
     async def update_toxic(self, proxy: str, name: str, body: Any) -> Json:
         """Change the fields of a toxic that the body contains, and return the toxic.
@@ -215,154 +218,159 @@ class Collection:
             NotFound: The proxy or the toxic does not exist.
             UsageError: The body is invalid.
         """
-        async with self._turn:
-            self._known(proxy)
-            previous = self._toxic(proxy, name)
+        async with self._lock:
+            self._require_proxy(proxy)
+            previous = self._require_toxic(proxy, name)
             toxic = with_attributes(previous, body)
-            return previous.view() if toxic == previous else await self._put(proxy, toxic)
+            return previous.view() if toxic == previous else await self._apply_toxic(proxy, toxic)
 
     async def delete_toxic(self, proxy: str, name: str) -> None:
         """Remove a toxic. Raise NotFound for an unknown proxy or toxic."""
-        async with self._turn:
-            self._known(proxy)
-            await self._faults.revert(self._toxic(proxy, name).key)
+        async with self._lock:
+            self._require_proxy(proxy)
+            await self._faults.revert(self._require_toxic(proxy, name).key)
             self._toxics[proxy].pop(name, None)
 
     # ---- Helpers
 
-    def _all(self) -> dict[str, Wanted]:
+    def _definitions(self) -> dict[str, ProxyDefinition]:
         """Return all proxies, bound or not, by the names that clients use."""
         bound = {}
         for record in self._proxies.proxies():
             name = record.called or record.name
-            bound[name] = Wanted(name, record.listen, record.upstream, self._enabled(name))
-        return {**self._planned, **bound}
+            bound[name] = ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
+        return {**self._unbound, **bound}
 
-    def _is_old(self, name: str) -> bool:
+    def _is_from_previous_run(self, name: str) -> bool:
         """Return whether a client created this proxy before the peer last started.
 
         toxiproxy forgets its proxies when it exits, whereas a peer persists them. A test suite that creates its proxies
         at every start must therefore be able to create such a proxy again.
         """
-        record = self._proxies.proxy(node_name(name))
-        return record is not None and record.called == name and name not in self._made
+        record = self._proxies.proxy(internal_proxy_name(name))
+        return record is not None and record.called == name and name not in self._bound_since_start
 
-    def _find(self, name: str) -> Wanted | None:
+    def _find(self, name: str) -> ProxyDefinition | None:
         """Return the proxy that clients know by this name, if there is one."""
-        record = self._proxies.proxy(node_name(name))
+        record = self._proxies.proxy(internal_proxy_name(name))
         if record is None or (record.called or record.name) != name:
-            return self._planned.get(name)
-        return Wanted(name, record.listen, record.upstream, self._enabled(name))
+            return self._unbound.get(name)
+        return ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
 
-    def _known(self, name: str) -> Wanted:
+    def _require_proxy(self, name: str) -> ProxyDefinition:
         proxy = self._find(name)
         if proxy is None:
-            raise no_proxy()
+            raise proxy_not_found()
         return proxy
 
-    def _view(self, proxy: Wanted) -> Json:
+    def _view(self, proxy: ProxyDefinition) -> Json:
         fields = {"name": proxy.name, "listen": proxy.listen, "upstream": proxy.upstream}
-        return {**fields, "enabled": proxy.enabled, "toxics": self._listed(proxy.name)}
+        return {**fields, "enabled": proxy.enabled, "toxics": self._toxic_views(proxy.name)}
 
-    def _listed(self, proxy: str) -> list[Json]:
+    def _toxic_views(self, proxy: str) -> list[Json]:
         """Return a proxy's toxics in toxiproxy's order, with those of the upstream direction first."""
         return [
-            toxic.view() for toxic in sorted(self._of(proxy).values(), key=lambda toxic: toxic.stream != "upstream")
+            toxic.view()
+            for toxic in sorted(self._current_toxics(proxy).values(), key=lambda toxic: toxic.stream != "upstream")
         ]
 
-    def _of(self, proxy: str) -> Mapping[str, Toxic]:
+    def _current_toxics(self, proxy: str) -> Mapping[str, Toxic]:
         """Return the toxics of a proxy, after dropping those that the peer has reverted."""
         toxics = self._toxics.setdefault(proxy, {})
-        if proxy not in self._planned:
-            active_keys = self._faults.active()
+        if proxy not in self._unbound:
+            active_keys = self._faults.active_keys()
             for name in [name for name, toxic in toxics.items() if toxic.key not in active_keys]:
                 del toxics[name]
         return toxics
 
-    def _toxic(self, proxy: str, name: str) -> Toxic:
-        toxic = self._of(proxy).get(name)
+    def _require_toxic(self, proxy: str, name: str) -> Toxic:
+        toxic = self._current_toxics(proxy).get(name)
         if toxic is None:
-            raise no_toxic()
+            raise toxic_not_found()
         return toxic
 
-    def _enabled(self, proxy: str) -> bool:
-        return self._disabled.get(proxy) not in self._faults.active()
+    def _is_enabled(self, proxy: str) -> bool:
+        return self._disabling_fault_keys.get(proxy) not in self._faults.active_keys()
 
-    async def _put(self, proxy: str, toxic: Toxic) -> Json:
+    async def _apply_toxic(self, proxy: str, toxic: Toxic) -> Json:
         """Store a toxic, and inject or update its fault unless the proxy is unbound."""
-        text_attributes = toxic.texts()
+        text_attributes = toxic.text_attributes()
         if text_attributes and any(
-            record.confidential for record in self._proxies.proxies() if record.name == node_name(proxy)
+            record.sees_decrypted_traffic
+            for record in self._proxies.proxies()
+            if record.name == internal_proxy_name(proxy)
         ):
             reason = f"the proxy {proxy} speaks TLS, so its toxics accept no strings, found one in {text_attributes[0]}"
             raise Refused(f"{reason}; this API has no authentication, so use `raftchaos fault inject`")
-        if toxic.key in self._faults.active():
-            await self._faults.replace(toxic.key, toxic.faults())
-        elif proxy not in self._planned:
-            key = await self._faults.inject(toxic.name, node_name(proxy), toxic.faults())
+        if toxic.key in self._faults.active_keys():
+            await self._faults.replace_all(toxic.key, toxic.faults())
+        elif proxy not in self._unbound:
+            key = await self._faults.inject(toxic.name, internal_proxy_name(proxy), toxic.faults())
             toxic = replace(toxic, key=key)
         self._toxics.setdefault(proxy, {})[toxic.name] = toxic
         return toxic.view()
 
-    async def _add(self, definition: Wanted, *, persist: bool = True) -> None:
-        if self._proxies.count() + len(self._planned) >= limits.PROXIES:
-            raise Refused(f"this node has {limits.PROXIES} proxies, which is the maximum")
+    async def _add(self, definition: ProxyDefinition, *, persist: bool = True) -> None:
+        if self._proxies.count() + len(self._unbound) >= limits.MAX_PROXIES:
+            raise Refused(f"this node has {limits.MAX_PROXIES} proxies, which is the maximum")
         self._toxics.pop(definition.name, None)
-        await self._plan(definition, persist=persist)
+        await self._define(definition, persist=persist)
 
-    async def _plan(self, definition: Wanted, *, persist: bool = True) -> None:
+    async def _define(self, definition: ProxyDefinition, *, persist: bool = True) -> None:
         """Define a proxy that is not yet bound, and bind it if it is enabled. On failure the old definition stays."""
         if not definition.enabled:
-            self._planned[definition.name] = definition
+            self._unbound[definition.name] = definition
             return
-        name = node_name(definition.name)
-        addresses = (_place(definition.listen), _target(definition.upstream))
-        await self._claiming(
+        name = internal_proxy_name(definition.name)
+        addresses = (_listen_address(definition.listen), _upstream_address(definition.upstream))
+        await self._with_port_reclaimed(
             definition, lambda: self._proxies.add(name, *addresses, called=definition.name, keep=persist)
         )
-        previous = self._planned.pop(definition.name, None)
+        previous = self._unbound.pop(definition.name, None)
         try:
             for toxic in list(self._toxics.get(definition.name, {}).values()):
-                await self._put(definition.name, toxic)
+                await self._apply_toxic(definition.name, toxic)
         except RaftchaosError:
             await self._proxies.remove(name)
             if previous is not None:
-                self._planned[definition.name] = previous
+                self._unbound[definition.name] = previous
             raise
-        self._made.add(definition.name)
+        self._bound_since_start.add(definition.name)
 
-    async def _move(self, definition: Wanted) -> None:
+    async def _change_addresses(self, definition: ProxyDefinition) -> None:
         """Change the addresses of a bound proxy and enable it. It keeps its toxics."""
-        addresses = _place(definition.listen), _target(definition.upstream)
-        await self._claiming(definition, lambda: self._proxies.change(node_name(definition.name), *addresses))
-        self._made.add(definition.name)
-        await self._enable(definition.name, True)
+        addresses = _listen_address(definition.listen), _upstream_address(definition.upstream)
+        await self._with_port_reclaimed(
+            definition, lambda: self._proxies.change_addresses(internal_proxy_name(definition.name), *addresses)
+        )
+        self._bound_since_start.add(definition.name)
+        await self._set_enabled(definition.name, True)
 
-    async def _replace(self, definition: Wanted) -> None:
+    async def _replace(self, definition: ProxyDefinition) -> None:
         """Replace the proxy of the same name, and drop its toxics."""
-        if definition.enabled and definition.name not in self._planned:
-            await self._move(definition)
-            await self._clear(definition.name)
+        if definition.enabled and definition.name not in self._unbound:
+            await self._change_addresses(definition)
+            await self._remove_toxics(definition.name)
             return
         if not definition.enabled:
             await self._remove(definition.name)
         self._toxics.pop(definition.name, None)
-        await self._plan(definition)
+        await self._define(definition)
 
-    async def _clear(self, name: str) -> None:
-        for toxic in list(self._of(name).values()):
+    async def _remove_toxics(self, name: str) -> None:
+        for toxic in list(self._current_toxics(name).values()):
             await self._faults.revert(toxic.key)
         self._toxics.pop(name, None)
 
-    async def _claiming(self, definition: Wanted, bind: Callable[[], Awaitable[T]]) -> T:
+    async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
         """Call `bind`. If that fails, unbind any disabled proxy of a client that holds the port, and try again."""
         try:
             return await bind()
-        except MachineUnusable:
+        except HostEnvironmentError:
             disabled = [
                 proxy
-                for proxy in self._all().values()
-                if not proxy.enabled and proxy.name in self._made - {definition.name}
+                for proxy in self._definitions().values()
+                if not proxy.enabled and proxy.name in self._bound_since_start - {definition.name}
             ]
             holders = [
                 proxy for proxy in disabled if proxy.listen.rpartition(":")[2] == definition.listen.rpartition(":")[2]
@@ -370,68 +378,74 @@ class Collection:
             if not holders:
                 raise
             for holder in holders:
-                await self._withdraw(holder)
+                await self._unbind(holder)
             return await bind()
 
-    async def _withdraw(self, proxy: Wanted) -> None:
+    async def _unbind(self, proxy: ProxyDefinition) -> None:
         """Release the port of a proxy, but keep its definition and its toxics."""
-        toxics = dict(self._of(proxy.name))
+        toxics = dict(self._current_toxics(proxy.name))
         await self._remove(proxy.name)
-        self._planned[proxy.name] = proxy
+        self._unbound[proxy.name] = proxy
         self._toxics[proxy.name] = toxics
 
     async def _remove(self, name: str) -> None:
-        if name not in self._planned:
-            await self._proxies.remove(node_name(name))
-        self._planned.pop(name, None)
-        self._made.discard(name)
+        if name not in self._unbound:
+            await self._proxies.remove(internal_proxy_name(name))
+        self._unbound.pop(name, None)
+        self._bound_since_start.discard(name)
         self._toxics.pop(name, None)
-        self._disabled.pop(name, None)
+        self._disabling_fault_keys.pop(name, None)
 
-    async def _moves(self, definition: Wanted) -> bool:
-        return await self._proxies.moves(
-            node_name(definition.name), _place(definition.listen), _target(definition.upstream)
+    async def _would_change_addresses(self, definition: ProxyDefinition) -> bool:
+        return await self._proxies.addresses_differ(
+            internal_proxy_name(definition.name),
+            _listen_address(definition.listen),
+            _upstream_address(definition.upstream),
         )
 
-    async def _differs(self, current: Wanted, definition: Wanted) -> bool:
+    async def _needs_replacement(self, current: ProxyDefinition, definition: ProxyDefinition) -> bool:
         """Return whether `populate` must replace the current proxy."""
-        if current.name not in self._planned:
-            return await self._moves(definition)
+        if current.name not in self._unbound:
+            return await self._would_change_addresses(definition)
         same_addresses = (current.listen, current.upstream) == (definition.listen, definition.upstream)
         # toxiproxy compares with the resolved address, so a host name always counts as a change.
-        return not (same_addresses and _in_numbers(definition.listen))
+        return not (same_addresses and _has_numeric_host(definition.listen))
 
-    async def _enable(self, proxy: str, enabled: bool) -> None:
-        if enabled == self._enabled(proxy):
+    async def _set_enabled(self, proxy: str, enabled: bool) -> None:
+        if enabled == self._is_enabled(proxy):
             return
         if enabled:
-            await self._faults.revert(self._disabled.pop(proxy))
+            await self._faults.revert(self._disabling_fault_keys.pop(proxy))
         else:
-            self._disabled[proxy] = await self._faults.inject(_DISABLED_LABEL, node_name(proxy), DISABLED)
+            self._disabling_fault_keys[proxy] = await self._faults.inject(
+                _DISABLED_LABEL, internal_proxy_name(proxy), DISABLING_FAULTS
+            )
 
 
-def _read_proxy(fields: Json, location: str = "") -> Wanted:
+def _parse_proxy(fields: Json, location: str = "") -> ProxyDefinition:
     for name in ("name", "upstream"):
-        if not text_of(fields, name):
-            raise missing(f"{name}{location}")
+        if not string_field(fields, name):
+            raise missing_field(f"{name}{location}")
     if not fields["name"].isprintable():
-        raise bad_body(f"name{location} is {shown(fields['name'])}, expected printable characters")
-    return Wanted(fields["name"], text_of(fields, "listen"), fields["upstream"], flag_of(fields, "enabled", True))
+        raise bad_body(f"name{location} is {format_value(fields['name'])}, expected printable characters")
+    return ProxyDefinition(
+        fields["name"], string_field(fields, "listen"), fields["upstream"], bool_field(fields, "enabled", True)
+    )
 
 
-def _place(listen: str) -> str:
+def _listen_address(listen: str) -> str:
     """Return the address to bind. A missing host or `0.0.0.0` means all IPv4 and IPv6 addresses, as in toxiproxy."""
-    listen = _numbered(listen)
+    listen = _with_numeric_port(listen)
     host, colon, port = listen.rpartition(":")
     return f"[::]:{port or 0}" if host in ("", "0.0.0.0") and (colon or not listen) else listen
 
 
-def _target(upstream: str) -> str:
+def _upstream_address(upstream: str) -> str:
     """Return the address to connect to. A missing host means this machine."""
-    return _numbered(f"127.0.0.1{upstream}" if upstream.startswith(":") else upstream)
+    return _with_numeric_port(f"127.0.0.1{upstream}" if upstream.startswith(":") else upstream)
 
 
-def _numbered(address: str) -> str:
+def _with_numeric_port(address: str) -> str:
     """Replace a service name such as `redis` by its port number. An unknown name stays and is rejected later."""
     host, colon, port = address.rpartition(":")
     if colon and port[:1].isalpha():
@@ -440,5 +454,5 @@ def _numbered(address: str) -> str:
     return address
 
 
-def _in_numbers(listen: str) -> bool:
-    return is_address(listen.rpartition(":")[0].strip("[]"))
+def _has_numeric_host(listen: str) -> bool:
+    return is_ip_address(listen.rpartition(":")[0].strip("[]"))

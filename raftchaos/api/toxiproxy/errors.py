@@ -9,24 +9,24 @@ from collections.abc import Mapping
 from typing import Any, NoReturn
 
 from raftchaos import limits
-from raftchaos.errors import Conflict, MachineUnusable, NotFound, UsageError
+from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, UsageError
 from raftchaos.model.names import is_proxy_name
 
 Json = dict[str, Any]
-DEPTH = 16  # A list of proxies needs only three levels.
+MAX_JSON_DEPTH = 16  # A list of proxies needs only three levels.
 _NAME_HASH_DIGITS = 12
 
 
-def node_name(client_name: str) -> str:
+def internal_proxy_name(client_name: str) -> str:
     """Return the node's name for a client's proxy: the same name if it is valid, otherwise one derived from it."""
     if is_proxy_name(client_name):
         return client_name
     digest = hashlib.sha256(client_name.encode()).hexdigest()[:_NAME_HASH_DIGITS]
-    readable = re.sub(r"[^A-Za-z0-9_]+", "-", client_name).strip("-")[: limits.PROXY_NAME - 1 - len(digest)]
+    readable = re.sub(r"[^A-Za-z0-9_]+", "-", client_name).strip("-")[: limits.MAX_PROXY_NAME_LENGTH - 1 - len(digest)]
     return f"{readable}-{digest}" if readable else digest
 
 
-def listen_failed(error: MachineUnusable) -> str:
+def listen_error_message(error: HostEnvironmentError) -> str:
     """Return toxiproxy's message for a proxy that cannot listen."""
     address = error.details.get("address")
     reason = str(error.details.get("reason"))
@@ -38,7 +38,7 @@ def bad_body(problem: str) -> UsageError:
     return UsageError(f"bad request body: {problem}")
 
 
-def missing(field: str) -> UsageError:
+def missing_field(field: str) -> UsageError:
     """Return the 400 error for a missing field."""
     return UsageError(f"missing required field: {field}")
 
@@ -53,12 +53,12 @@ def invalid_type() -> UsageError:
     return UsageError("invalid toxic type")
 
 
-def no_proxy() -> NotFound:
+def proxy_not_found() -> NotFound:
     """Return the 404 error for an unknown proxy."""
     return NotFound("proxy not found")
 
 
-def no_toxic() -> NotFound:
+def toxic_not_found() -> NotFound:
     """Return the 404 error for an unknown toxic."""
     return NotFound("toxic not found")
 
@@ -73,22 +73,22 @@ def toxic_exists() -> Conflict:
     return Conflict("toxic already exists")
 
 
-def parse(data: bytes) -> Any:
+def parse_json(data: bytes) -> Any:
     """Decode a JSON body. Raise UsageError if it is empty, invalid or too deeply nested."""
     if not data.strip():
         raise bad_body("found nothing, expected JSON")
     try:
-        value = json.loads(data, parse_constant=_no_number)
+        value = json.loads(data, parse_constant=_reject_constant)
     except RecursionError:
-        raise bad_body(f"found JSON that nests deeper than {DEPTH} levels") from None
+        raise bad_body(f"found JSON that nests deeper than {MAX_JSON_DEPTH} levels") from None
     except ValueError as error:
         raise bad_body(f"found no JSON: {str(error)[:150]}") from None
-    if _deeper_than(value, DEPTH):
-        raise bad_body(f"found JSON that nests deeper than {DEPTH} levels")
+    if _is_deeper_than(value, MAX_JSON_DEPTH):
+        raise bad_body(f"found JSON that nests deeper than {MAX_JSON_DEPTH} levels")
     return value
 
 
-def fields_of(value: Any, subject: str = "the body") -> Json:
+def object_fields(value: Any, subject: str = "the body") -> Json:
     """Return the fields of a JSON object as toxiproxy reads them: with lowercase names, and without null values.
 
     Unknown fields are not an error. Raise UsageError if the value is not an object.
@@ -98,34 +98,36 @@ def fields_of(value: Any, subject: str = "the body") -> Json:
     return {key.lower(): item for key, item in value.items() if item is not None}
 
 
-def text_of(fields: Mapping[str, Any], name: str, default: str = "") -> str:
+def string_field(fields: Mapping[str, Any], name: str, default: str = "") -> str:
     """Return a string field. Raise UsageError if it has another type or is too long."""
     value = fields.get(name, default)
-    if not isinstance(value, str) or len(value) > limits.REASON:
-        raise bad_body(f"{name} is {shown(value)}, expected a text of at most {limits.REASON} characters")
+    if not isinstance(value, str) or len(value) > limits.MAX_REASON_LENGTH:
+        raise bad_body(
+            f"{name} is {format_value(value)}, expected a text of at most {limits.MAX_REASON_LENGTH} characters"
+        )
     return value
 
 
-def flag_of(fields: Mapping[str, Any], name: str, default: bool) -> bool:
+def bool_field(fields: Mapping[str, Any], name: str, default: bool) -> bool:
     """Return a boolean field. Raise UsageError if it has another type."""
     value = fields.get(name, default)
     if not isinstance(value, bool):
-        raise bad_body(f"{name} is {shown(value)}, expected true or false")
+        raise bad_body(f"{name} is {format_value(value)}, expected true or false")
     return value
 
 
-def shown(value: Any) -> str:
+def format_value(value: Any) -> str:
     """Return the beginning of a value's JSON form, for an error message."""
     return json.dumps(value)[:80]
 
 
-def _no_number(constant: str) -> NoReturn:
+def _reject_constant(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not a JSON number")
 
 
-def _deeper_than(value: Any, depth: int) -> bool:
+def _is_deeper_than(value: Any, depth: int) -> bool:
     if depth < 0:
         return True
     if isinstance(value, dict):
-        return any(_deeper_than(child, depth - 1) for child in value.values())
-    return isinstance(value, list) and any(_deeper_than(child, depth - 1) for child in value)
+        return any(_is_deeper_than(child, depth - 1) for child in value.values())
+    return isinstance(value, list) and any(_is_deeper_than(child, depth - 1) for child in value)

@@ -36,10 +36,10 @@ _COUNTERS = (
 def exposition(proxies: Iterable[ProxyRecord]) -> str:
     """Return the metrics of the proxies. A proxy has no samples while the data plane is down."""
     proxy_list = list(proxies)
-    return "".join(line for counter in _COUNTERS for line in _family(counter, proxy_list))
+    return "".join(line for counter in _COUNTERS for line in _family_lines(counter, proxy_list))
 
 
-def _family(counter: _ByteCounter, proxies: list[ProxyRecord]) -> Iterator[str]:
+def _family_lines(counter: _ByteCounter, proxies: list[ProxyRecord]) -> Iterator[str]:
     yield f"# HELP {counter.name} {counter.description}\n# TYPE {counter.name} counter\n"
     for proxy in proxies:
         if proxy.stats is None:
@@ -51,9 +51,9 @@ def _family(counter: _ByteCounter, proxies: list[ProxyRecord]) -> Iterator[str]:
                 "proxy": proxy.called or proxy.name,
                 "upstream": proxy.upstream,
             }
-            label_text = ",".join(f'{key}="{_escaped(text)}"' for key, text in labels.items())
+            label_text = ",".join(f'{key}="{_escape_label(text)}"' for key, text in labels.items())
             yield f"{counter.name}{{{label_text}}} {value}\n"
 
 
-def _escaped(text: str) -> str:
+def _escape_label(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")

@@ -13,21 +13,21 @@ from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.address import is_loopback
-from raftchaos.api.callers import check_site
-from raftchaos.api.server import cannot_listen
-from raftchaos.api.toxiproxy.collection import Collection
-from raftchaos.api.toxiproxy.errors import Json, listen_failed, parse
+from raftchaos.api.callers import check_same_origin
+from raftchaos.api.server import listen_error
+from raftchaos.api.toxiproxy.collection import ProxyCollection
+from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, exposition
-from raftchaos.core.caller_proxies import CallerFaults, CallerProxies
-from raftchaos.errors import MachineUnusable, RaftchaosError
-from raftchaos.http_server.bodies import data_of
-from raftchaos.http_server.port import HttpPort
+from raftchaos.core.caller_proxies import ToxiproxyBackend, UnmanagedFaultBackend
+from raftchaos.errors import HostEnvironmentError, RaftchaosError
+from raftchaos.http_server.bodies import read_body
+from raftchaos.http_server.port import HttpServer
 
 log = logging.getLogger(__name__)
 
 VERSION: Final = "2.12.0"
 """The release of toxiproxy that this API implements. Clients adapt their requests to it."""
-BROWSER: Final = "Mozilla/"
+BROWSER_USER_AGENT_PREFIX: Final = "Mozilla/"
 """The start of every browser's `User-Agent`.
 
 Browsers are rejected, because a web page must not control a service on its visitor's machine. A page that changes its
@@ -40,11 +40,11 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 class ToxiproxyServer:
     """The server of toxiproxy's API for one peer. It can be started and stopped only once."""
 
-    def __init__(self, proxies: CallerProxies, faults: CallerFaults) -> None:
-        self._collection = Collection(proxies, faults)
-        self._port = HttpPort(self._answered)
+    def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
+        self._collection = ProxyCollection(proxies, faults)
+        self._listener = HttpServer(self._add_request_id)
         self._hosts = {socket.gethostname().lower()}
-        self._port.router.add_routes(self._routes())
+        self._listener.router.add_routes(self._routes())
 
     async def start(self, host: str, port: int) -> int:
         """Listen at `host:port` and return the port. Port 0 selects a free one.
@@ -53,14 +53,14 @@ class ToxiproxyServer:
             HostEnvironmentError: The server cannot listen at that address.
         """
         try:
-            return await self._port.listen(host, port)
+            return await self._listener.listen(host, port)
         except OSError as error:
             await self.stop()
-            raise cannot_listen(f"{host}:{port}", "toxiproxy's API", "--toxiproxy-listen", error) from error
+            raise listen_error(f"{host}:{port}", "toxiproxy's API", "--toxiproxy-listen", error) from error
 
     async def stop(self) -> None:
         """Close the port, and give requests in progress a few seconds to finish."""
-        await self._port.close()
+        await self._listener.close()
 
     def _routes(self) -> list[web.RouteDef]:
         proxy = "/proxies/{proxy:[^/]+}"
@@ -86,32 +86,34 @@ class ToxiproxyServer:
         ]
 
     @web.middleware
-    async def _answered(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _add_request_id(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Handle a request and add a request id to its response, as toxiproxy does."""
-        response = await self._answer(request, handler)
+        response = await self._handle(request, handler)
         response.headers["X-Toxiproxy-Request-Id"] = secrets.token_hex(10)
         return response
 
-    async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _handle(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Reject browsers, call the handler, and convert its errors to toxiproxy's format."""
-        if request.headers.get("User-Agent", "").startswith(BROWSER) or "Origin" in request.headers:
+        if request.headers.get("User-Agent", "").startswith(BROWSER_USER_AGENT_PREFIX) or "Origin" in request.headers:
             return web.Response(text="User agent not allowed\n", status=403)
         try:
             # Only on loopback does the server know all the host names by which it can be reached.
             local_address = request.get_extra_info("sockname", ("",))[0]
             if is_loopback(local_address):
-                check_site(request, self._hosts)
-            self._port.remember(request, "")  # There are no credentials, so every client counts as authenticated.
+                check_same_origin(request, self._hosts)
+            self._listener.mark_authenticated(
+                request, ""
+            )  # There are no credentials, so every client counts as authenticated.
             return await handler(request)
         except RaftchaosError as error:
-            return _refusal(error)
+            return _response_for_error(error)
         except web.HTTPException as error:
-            return _error(error.reason.lower(), error.status)
+            return _error_response(error.reason.lower(), error.status)
         except (ConnectionResetError, TimeoutError):
             raise
         except Exception:  # This is a bug. The traceback goes to the log, not to the client.
             log.exception("the request %s %s failed", request.method, request.path)
-            return _error("the peer failed to handle the request; its log has the details", 500)
+            return _error_response("the peer failed to handle the request; its log has the details", 500)
 
     # ---- Handlers
 
@@ -120,7 +122,7 @@ class ToxiproxyServer:
         return web.Response(text=text, headers={"Content-Type": "application/json;charset=utf-8"})
 
     async def _metrics(self, request: web.Request) -> web.Response:
-        text = exposition(await self._collection.counted())
+        text = exposition(await self._collection.proxies_with_counters())
         return web.Response(body=text.encode(), headers={"Content-Type": CONTENT_TYPE})
 
     async def _reset(self, request: web.Request) -> web.Response:
@@ -130,65 +132,67 @@ class ToxiproxyServer:
     async def _populate(self, request: web.Request) -> web.Response:
         populated: list[Json] = []
         try:
-            await self._collection.populate(await _body(request), populated)
+            await self._collection.populate(await _read_json(request), populated)
         except RaftchaosError as error:
-            return _refusal(error, proxies=populated or None)
-        return _json({"proxies": populated}, 201)
+            return _response_for_error(error, proxies=populated or None)
+        return _json_response({"proxies": populated}, 201)
 
     async def _list(self, request: web.Request) -> web.Response:
-        return _json(self._collection.proxies())
+        return _json_response(self._collection.proxies())
 
     async def _create(self, request: web.Request) -> web.Response:
-        return _json(await self._collection.create(await _body(request)), 201)
+        return _json_response(await self._collection.create(await _read_json(request)), 201)
 
     async def _show(self, request: web.Request) -> web.Response:
-        return _json(self._collection.proxy(_proxy(request)))
+        return _json_response(self._collection.proxy(_proxy_name(request)))
 
     async def _update(self, request: web.Request) -> web.Response:
-        return _json(await self._collection.update(_proxy(request), await _body(request)))
+        return _json_response(await self._collection.update(_proxy_name(request), await _read_json(request)))
 
     async def _delete(self, request: web.Request) -> web.Response:
-        await self._collection.delete(_proxy(request))
+        await self._collection.delete(_proxy_name(request))
         return web.Response(status=204)
 
     async def _list_toxics(self, request: web.Request) -> web.Response:
-        return _json(self._collection.toxics(_proxy(request)))
+        return _json_response(self._collection.toxics(_proxy_name(request)))
 
     async def _add_toxic(self, request: web.Request) -> web.Response:
-        return _json(await self._collection.add_toxic(_proxy(request), await _body(request)))
+        return _json_response(await self._collection.add_toxic(_proxy_name(request), await _read_json(request)))
 
     async def _show_toxic(self, request: web.Request) -> web.Response:
-        return _json(self._collection.toxic(*_toxic(request)))
+        return _json_response(self._collection.toxic(*_proxy_and_toxic_names(request)))
 
     async def _update_toxic(self, request: web.Request) -> web.Response:
-        return _json(await self._collection.update_toxic(*_toxic(request), await _body(request)))
+        return _json_response(
+            await self._collection.update_toxic(*_proxy_and_toxic_names(request), await _read_json(request))
+        )
 
     async def _delete_toxic(self, request: web.Request) -> web.Response:
-        await self._collection.delete_toxic(*_toxic(request))
+        await self._collection.delete_toxic(*_proxy_and_toxic_names(request))
         return web.Response(status=204)
 
 
-def _proxy(request: web.Request) -> str:
+def _proxy_name(request: web.Request) -> str:
     return request.match_info["proxy"]
 
 
-def _toxic(request: web.Request) -> tuple[str, str]:
-    return _proxy(request), request.match_info["toxic"]
+def _proxy_and_toxic_names(request: web.Request) -> tuple[str, str]:
+    return _proxy_name(request), request.match_info["toxic"]
 
 
-async def _body(request: web.Request) -> Any:
-    return parse(await data_of(request, limits.DOCUMENT))
+async def _read_json(request: web.Request) -> Any:
+    return parse_json(await read_body(request, limits.MAX_DOCUMENT_BYTES))
 
 
-def _json(data: Any, status: int = 200) -> web.Response:
+def _json_response(data: Any, status: int = 200) -> web.Response:
     text = json.dumps(data, separators=(",", ":"))  # No spaces, because scripts search for "enabled":true.
     return web.Response(body=text.encode(), status=status, content_type="application/json")
 
 
-def _refusal(error: RaftchaosError, **extra_fields: Any) -> web.Response:
-    message = listen_failed(error) if isinstance(error, MachineUnusable) else error.message
-    return _error(message, error.spec.http_status, **extra_fields)
+def _response_for_error(error: RaftchaosError, **extra_fields: Any) -> web.Response:
+    message = listen_error_message(error) if isinstance(error, HostEnvironmentError) else error.message
+    return _error_response(message, error.spec.http_status, **extra_fields)
 
 
-def _error(message: str, status: int, **extra_fields: Any) -> web.Response:
-    return _json({"error": message, "status": status, **extra_fields}, status)
+def _error_response(message: str, status: int, **extra_fields: Any) -> web.Response:
+    return _json_response({"error": message, "status": status, **extra_fields}, status)

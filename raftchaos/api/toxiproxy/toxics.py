@@ -12,21 +12,29 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Literal, get_args, get_origin
 
 from raftchaos import limits
-from raftchaos.api.toxiproxy.errors import Json, bad_body, fields_of, invalid_stream, invalid_type, shown, text_of
-from raftchaos.core.caller_proxies import WantedFault
+from raftchaos.api.toxiproxy.errors import (
+    Json,
+    bad_body,
+    format_value,
+    invalid_stream,
+    invalid_type,
+    object_fields,
+    string_field,
+)
+from raftchaos.core.caller_proxies import RequestedFault
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import read
-from raftchaos.model.part import fields_of as fields_of_part
+from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.model.part import document_fields as fields_of_part
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 
-_LARGEST_PIECE: Final = 64 * 1024  # The slicer hardly ever reads more than this at once.
+_MAX_SLICE_BYTES: Final = 64 * 1024  # The slicer hardly ever reads more than this at once.
 _STREAMS: Final = ("upstream", "downstream")
 
 
-_MOST: Final = 2**63 - 1
+_MAX_INT64: Final = 2**63 - 1
 
-ATTRIBUTES: Final[dict[str, tuple[str, ...]]] = {
+STANDARD_ATTRIBUTES: Final[dict[str, tuple[str, ...]]] = {
     "latency": ("latency", "jitter"),
     "bandwidth": ("rate",),
     "slow_close": ("delay",),
@@ -42,9 +50,9 @@ ATTRIBUTES: Final[dict[str, tuple[str, ...]]] = {
 milliseconds.
 """
 
-OTHERS: Final = frozenset(PROXY_FAULTS) - ATTRIBUTES.keys()
+EXTENSION_TYPES: Final = frozenset(PROXY_FAULTS) - STANDARD_ATTRIBUTES.keys()
 """The faults that toxiproxy lacks, such as `http_error`."""
-_ELSEWHERE: Final = ("proxy", "calls", "pulse", "probability")
+_EXCLUDED_PARAMETERS: Final = ("proxy", "calls", "pulse", "probability")
 """The fault parameters that a toxic either does not support or expresses in another way."""
 
 
@@ -67,35 +75,33 @@ class Toxic:
         fields: Json = {"attributes": dict(self.attributes), "name": self.name, "type": self.type}
         return {**fields, "stream": self.stream, "toxicity": self.toxicity}
 
-    def texts(self) -> list[str]:
+    def text_attributes(self) -> list[str]:
         """Return the names of the attributes that contain free text.
 
         Free text is a security concern: a pattern can reveal what clients send, and a header can redirect their
         requests. Numbers and enumerated values can do neither.
         """
-        if self.type not in OTHERS:
+        if self.type not in EXTENSION_TYPES:
             return []
         parameters_type = FAULTS[self.type].parameters
-        parameters = read(parameters_type, self.attributes).complete()
+        parameters = parse_model_or_raise(parameters_type, self.attributes).to_document()
         not_enumerated = (
-            field.word
-            for field in fields_of_part(parameters_type)
-            if get_origin(get_args(field.type)[0]) is not Literal
+            field.key for field in fields_of_part(parameters_type) if get_origin(get_args(field.type)[0]) is not Literal
         )
-        return [name for name in not_enumerated if name in self.attributes and not _is_numbers(parameters.get(name))]
+        return [name for name in not_enumerated if name in self.attributes and not _is_numeric(parameters.get(name))]
 
-    def faults(self) -> tuple[WantedFault, ...]:
+    def faults(self) -> tuple[RequestedFault, ...]:
         """Return the faults that implement the toxic."""
-        if self.type in OTHERS:
-            all_parameters = read(FAULTS[self.type].parameters, self.attributes).complete()
-            supported = {name: value for name, value in all_parameters.items() if name not in _ELSEWHERE}
-            return (WantedFault(self.type, {**supported, "probability": self.toxicity, "order": self.order}),)
-        fault_type, parameters = _MADE[self.type](self.attributes)
+        if self.type in EXTENSION_TYPES:
+            all_parameters = parse_model_or_raise(FAULTS[self.type].parameters, self.attributes).to_document()
+            supported = {name: value for name, value in all_parameters.items() if name not in _EXCLUDED_PARAMETERS}
+            return (RequestedFault(self.type, {**supported, "probability": self.toxicity, "order": self.order}),)
+        fault_type, parameters = _TRANSLATORS[self.type](self.attributes)
         common = {"probability": self.toxicity, "direction": self.stream.lower(), "order": self.order}
-        return (WantedFault(fault_type, {**common, **parameters}),)
+        return (RequestedFault(fault_type, {**common, **parameters}),)
 
 
-def _is_numbers(value: Any) -> bool:
+def _is_numeric(value: Any) -> bool:
     """Return whether a value is a number, a list of numbers, or headers with numeric values such as `Retry-After`."""
     if isinstance(value, Mapping):
         return all(str(header_value).isdecimal() for header_value in value.values())
@@ -103,95 +109,102 @@ def _is_numbers(value: Any) -> bool:
     return all(element is None or isinstance(element, int | float) for element in elements)
 
 
-def read_toxic(body: Any) -> Toxic:
+def parse_toxic(body: Any) -> Toxic:
     """Return a new toxic with default attributes, which `with_attributes` then sets. Raise UsageError if invalid."""
-    fields = fields_of(body)
-    toxic_type = text_of(fields, "type")
-    stream = text_of(fields, "stream", "downstream")
+    fields = object_fields(body)
+    toxic_type = string_field(fields, "type")
+    stream = string_field(fields, "stream", "downstream")
     if stream.lower() not in _STREAMS:
         raise invalid_stream()
-    name = text_of(fields, "name") or f"{toxic_type}_{stream}"
-    if toxic_type not in ATTRIBUTES and toxic_type not in OTHERS:
+    name = string_field(fields, "name") or f"{toxic_type}_{stream}"
+    if toxic_type not in STANDARD_ATTRIBUTES and toxic_type not in EXTENSION_TYPES:
         raise invalid_type()
-    if len(name) > limits.TOXIC_NAME or not name.isprintable():
-        raise bad_body(f"name is {shown(name)}, expected at most {limits.TOXIC_NAME} printable characters")
-    return Toxic(name, toxic_type, stream, 1, dict.fromkeys(ATTRIBUTES.get(toxic_type, ()), 0))
+    if len(name) > limits.MAX_TOXIC_NAME_LENGTH or not name.isprintable():
+        raise bad_body(
+            f"name is {format_value(name)}, expected at most {limits.MAX_TOXIC_NAME_LENGTH} printable characters"
+        )
+    return Toxic(name, toxic_type, stream, 1, dict.fromkeys(STANDARD_ATTRIBUTES.get(toxic_type, ()), 0))
 
 
 def with_attributes(toxic: Toxic, body: Any) -> Toxic:
     """Return the toxic, updated with the attributes and toxicity in a body. Raise UsageError if they are invalid."""
-    fields = fields_of(body)
+    fields = object_fields(body)
     toxicity = fields.get("toxicity", toxic.toxicity)
     if isinstance(toxicity, bool) or not isinstance(toxicity, int | float) or not 0 <= toxicity <= 1:
-        raise bad_body(f"toxicity is {shown(toxicity)}, expected a number from 0 to 1")
-    if toxic.type in OTHERS:
-        return replace(toxic, toxicity=toxicity, attributes=_checked(toxic, fields.get("attributes", {})))
-    merged = {**toxic.attributes, **fields_of(fields.get("attributes", {}), "attributes")}
-    attributes = {name: _whole(name, merged[name]) for name in ATTRIBUTES[toxic.type]}
+        raise bad_body(f"toxicity is {format_value(toxicity)}, expected a number from 0 to 1")
+    if toxic.type in EXTENSION_TYPES:
+        return replace(
+            toxic, toxicity=toxicity, attributes=_merge_extension_attributes(toxic, fields.get("attributes", {}))
+        )
+    merged = {**toxic.attributes, **object_fields(fields.get("attributes", {}), "attributes")}
+    attributes = {name: _integer_attribute(name, merged[name]) for name in STANDARD_ATTRIBUTES[toxic.type]}
     return replace(toxic, toxicity=toxicity, attributes=attributes)
 
 
-def _checked(toxic: Toxic, changes: Any) -> Json:
+def _merge_extension_attributes(toxic: Toxic, changes: Any) -> Json:
     """Return the attributes of an extension toxic with the changes applied, after validating them."""
     if not isinstance(changes, Mapping):
-        raise bad_body(f"attributes is {shown(changes)}, expected an object")
-    if excluded := next((name for name in _ELSEWHERE if name in changes), None):
+        raise bad_body(f"attributes is {format_value(changes)}, expected an object")
+    if excluded := next((name for name in _EXCLUDED_PARAMETERS if name in changes), None):
         raise bad_body(f"found the attribute {excluded}, which a toxic does not have")
     attributes = {**toxic.attributes, **changes}
     try:
-        read(FAULTS[toxic.type].parameters, attributes)
+        parse_model_or_raise(FAULTS[toxic.type].parameters, attributes)
     except InvalidDocument as error:
         raise bad_body(error.message.splitlines()[-1].strip()) from None
     return attributes
 
 
-def _whole(name: str, value: Any) -> int:
+def _integer_attribute(name: str, value: Any) -> int:
     is_integer = isinstance(value, int) or (isinstance(value, float) and value.is_integer())
-    if isinstance(value, bool) or not is_integer or not 0 <= value <= _MOST:
-        raise bad_body(f"{name} is {shown(value)}, expected a whole number from 0 to {_MOST}")
+    if isinstance(value, bool) or not is_integer or not 0 <= value <= _MAX_INT64:
+        raise bad_body(f"{name} is {format_value(value)}, expected a whole number from 0 to {_MAX_INT64}")
     return int(value)
 
 
-Made = tuple[str, dict[str, Any]]
+Translation = tuple[str, dict[str, Any]]
 """A fault's type and its parameters, apart from those that all proxy faults share."""
 
 
-def _ms(milliseconds: float) -> float:
+def _clamp_ms(milliseconds: float) -> float:
     """Limit a time to the longest delay that faults support."""
-    return min(milliseconds, limits.FAULT_DELAY_MS)
+    return min(milliseconds, limits.MAX_FAULT_DELAY_MS)
 
 
-def _bandwidth(attributes: Mapping[str, int]) -> Made:
+def _translate_bandwidth(attributes: Mapping[str, int]) -> Translation:
     if attributes["rate"] == 0:  # No data passes, but none is lost.
         return "blackhole", {}
-    return "bandwidth", {"kilobytesPerSecond": min(attributes["rate"], limits.TRAFFIC_BYTES // 1000)}
+    return "bandwidth", {"kilobytesPerSecond": min(attributes["rate"], limits.MAX_TRAFFIC_BYTES // 1000)}
 
 
-def _slicer(attributes: Mapping[str, int]) -> Made:
-    average = min(max(1, attributes["average_size"]), _LARGEST_PIECE)
+def _translate_slicer(attributes: Mapping[str, int]) -> Translation:
+    average = min(max(1, attributes["average_size"]), _MAX_SLICE_BYTES)
     sizes = {"averageBytes": average, "variationBytes": min(attributes["size_variation"], average - 1)}
-    return "slicer", {**sizes, "delayMs": _ms(attributes["delay"] / 1000)}
+    return "slicer", {**sizes, "delayMs": _clamp_ms(attributes["delay"] / 1000)}
 
 
-_MADE: Final[dict[str, Callable[[Mapping[str, int]], Made]]] = {
+_TRANSLATORS: Final[dict[str, Callable[[Mapping[str, int]], Translation]]] = {
     "latency": lambda attributes: (
         "latency",
-        {"latencyMs": _ms(attributes["latency"]), "jitterMs": _ms(attributes["jitter"])},
+        {"latencyMs": _clamp_ms(attributes["latency"]), "jitterMs": _clamp_ms(attributes["jitter"])},
     ),
-    "bandwidth": _bandwidth,
-    "slow_close": lambda attributes: ("slow_close", {"delayMs": _ms(attributes["delay"])}),
+    "bandwidth": _translate_bandwidth,
+    "slow_close": lambda attributes: ("slow_close", {"delayMs": _clamp_ms(attributes["delay"])}),
     "timeout": lambda attributes: (
         "blackhole",
-        {"closeAfterMs": _ms(attributes["timeout"]), "afterwards": "close", "data": "dropped"},
+        {"closeAfterMs": _clamp_ms(attributes["timeout"]), "afterwards": "close", "data": "dropped"},
     ),
-    "reset_peer": lambda attributes: ("reset_peer", {"afterMs": _ms(attributes["timeout"]), "since": "firstByte"}),
-    "slicer": _slicer,
-    "limit_data": lambda attributes: ("limit_data", {"limitBytes": min(attributes["bytes"], limits.TRAFFIC_BYTES)}),
+    "reset_peer": lambda attributes: (
+        "reset_peer",
+        {"afterMs": _clamp_ms(attributes["timeout"]), "since": "firstByte"},
+    ),
+    "slicer": _translate_slicer,
+    "limit_data": lambda attributes: ("limit_data", {"limitBytes": min(attributes["bytes"], limits.MAX_TRAFFIC_BYTES)}),
     "noop": lambda attributes: ("latency", {"probability": 0}),
 }
 
-DISABLED: Final = (
-    WantedFault("connection_refused", {"unseen": True}),
-    WantedFault("blackhole", {"closeAfterMs": 0.001, "direction": "both"}),
+DISABLING_FAULTS: Final = (
+    RequestedFault("connection_refused", {"unseen": True}),
+    RequestedFault("blackhole", {"closeAfterMs": 0.001, "direction": "both"}),
 )
 """The faults of a disabled proxy: new connections are refused, and open ones are closed at once."""

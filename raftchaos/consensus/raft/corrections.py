@@ -11,7 +11,7 @@ from raftchaos.consensus.entries import LogEntry
 from raftchaos.consensus.pysyncobj_adapter import Message
 from raftchaos.consensus.raft.state import RaftState
 from raftchaos.consensus.storage.journal import MemoryJournal
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 
 # Terms and votes
 
@@ -104,7 +104,7 @@ def protect_committed_entry(state: RaftState, index: int, term: int) -> None:
         MachineUnusable: The leader has an entry of another term at a committed index, so data was lost somewhere.
     """
     if index <= state.library.commit_index and not state.journal.contains(index, term):
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"the leader {state.leader} of term {state.term} has a different entry {index} than this peer, "
             f"which knows that entries up to {state.library.commit_index} were committed",
             hint="a data directory was restored from a backup and the histories have diverged: keep a copy of this "

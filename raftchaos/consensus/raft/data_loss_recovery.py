@@ -20,7 +20,7 @@ from typing import Final
 from raftchaos.consensus.pysyncobj_adapter import Message, Role, now
 from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 from raftchaos.core.interfaces import needs_new_cluster
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 
 logger = logging.getLogger(__name__)
 
@@ -106,7 +106,7 @@ class DataLossRecovery:
         if not (state.is_only_voter and state.has_outdated_configuration):
             return
         if state.is_leader:
-            raise MachineUnusable(
+            raise HostEnvironmentError(
                 f"{state.name} runs as the only voter, but {peer} knows that the members have changed since then: "
                 "this data directory was restored from an older backup",
                 hint="keep a copy of the data directory, remove the node, and let it join again with an empty one; if "

@@ -236,7 +236,7 @@ class FlowControl:
 
     def _start_observer_round(self, current_time: float) -> tuple[str, ...]:
         observers = self._membership.paced_followers
-        self._observer_budget_at = current_time + len(observers) / limits.OBSERVER_MESSAGES
+        self._observer_budget_at = current_time + len(observers) / limits.MAX_OBSERVER_MESSAGE_RATE
         self._observer_heartbeat_at = current_time + OBSERVER_HEARTBEAT_FACTOR * self._state.timeouts.heartbeat
         self._observer_commit_index = self._state.library.commit_index
         return observers

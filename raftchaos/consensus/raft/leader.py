@@ -15,7 +15,7 @@ from raftchaos.errors import Refused
 
 logger = logging.getLogger(__name__)
 
-MAX_UNCOMMITTED_ENTRIES: Final = 4 * limits.PROPOSALS_IN_FLIGHT
+MAX_UNCOMMITTED_ENTRIES: Final = 4 * limits.MAX_PROPOSALS_IN_FLIGHT
 MAX_UNCOMMITTED_BYTES: Final = limits.LOG_BYTES_BEFORE_SNAPSHOT // 2
 STALLED_DISK: Final = 5.0
 """Seconds that a leader waits for one sync of its log before it hands over. Busy disks often take a second or two."""

@@ -22,7 +22,7 @@ from raftchaos.consensus.raft.snapshots import Snapshots
 from raftchaos.consensus.raft.state import Network, RaftOwner, RaftState
 from raftchaos.consensus.raft.state_machine import ReplicatedCommands
 from raftchaos.consensus.storage.journal import MemoryJournal
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 
 _REQUEST_TYPES = ("append_entries", "ping", "pre_vote", "request_vote")
 _MESSAGES_WITHOUT_TICK = ("ping", "next_node_idx")
@@ -251,7 +251,9 @@ class RaftNode:
     def _on_forwarded_command(self, sender: str, message: Message) -> None:
         """Queue another peer's command. Only a refusal is answered, because success shows in the log."""
         call = Call.decode(message["command"])
-        fits = len(call.command) <= limits.COMMAND and 0 < len(call.request_id) <= limits.REQUEST_ID
+        fits = (
+            len(call.command) <= limits.MAX_COMMAND_BYTES and 0 < len(call.request_id) <= limits.MAX_REQUEST_ID_LENGTH
+        )
         if fits and self.leader.admit(len(call.command)):
             self.state.library.queue_entry(call._replace(wall_ms=self._wall_ms()).encode())
         else:
@@ -263,7 +265,7 @@ class RaftNode:
 
     def _apply_command(self, request_id: str, wall_ms: int, command: bytes) -> None:
         index = self.state.library.applied_index + 1
-        self.state.owner.apply(Entry(index, self.state.journal.term_at(index), request_id, wall_ms, command))
+        self.state.owner.apply(CommittedEntry(index, self.state.journal.term_at(index), request_id, wall_ms, command))
 
     def _apply_recovery_confirmation(self, request_id: str) -> None:
         self.recovery.on_confirmation_applied(request_id, self.state.library.applied_index + 1)

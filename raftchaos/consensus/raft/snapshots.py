@@ -75,7 +75,7 @@ class Snapshots:
         try:
             self._loaded = Snapshot.decode(path.read_bytes())
         except ValueError as error:
-            self._error = files.corrupt(path, str(error))
+            self._error = files.corruption_error(path, str(error))
             raise
         except OSError as error:
             self._error = error
@@ -86,7 +86,7 @@ class Snapshots:
         """Raise the error of the last `write` or `read`, unless it only postpones a snapshot."""
         error = self._error
         self._error = None
-        if isinstance(error, OSError) and error.errno in files.NO_ROOM:
+        if isinstance(error, OSError) and error.errno in files.DISK_FULL_ERRNOS:
             logger.warning("no disk space for a snapshot, trying again later: %s", error.strerror)
             self._retry_at = now() + RETRY_AFTER_FULL_DISK
             self._working_file.with_name(self._working_file.name + ".tmp").unlink(missing_ok=True)

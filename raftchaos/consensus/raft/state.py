@@ -11,7 +11,7 @@ from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.entries import Configuration
 from raftchaos.consensus.pysyncobj_adapter import Message, Outgoing, PySyncObjRaft, Role
 from raftchaos.consensus.storage.journal import MemoryJournal
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 
 LONG_AGO: Final = -math.inf
 
@@ -35,7 +35,7 @@ class RaftOwner(Protocol):
     def wake(self) -> None:
         """Schedule a tick. Several calls result in one tick."""
 
-    def apply(self, entry: Entry) -> None:
+    def apply(self, entry: CommittedEntry) -> None:
         """Apply a committed command. Commands arrive in order, once each since the last `restore`."""
 
     def snapshot(self) -> bytes:

@@ -11,8 +11,8 @@ from raftchaos.consensus.entries import FIRST_ENTRY, NO_OP, VOTER_CHANGE, Config
 from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import Batch, DurableJournal, LogHeader, encode_log
-from raftchaos.errors import Conflict, MachineUnusable
-from raftchaos.files import corrupt, sync_folder, write_new
+from raftchaos.errors import Conflict, HostEnvironmentError
+from raftchaos.files import corruption_error, sync_directory, write_synced
 
 _LOWEST_SNAPSHOT_INDEX: Final = 3
 """A log that begins with a snapshot must not include entry 1, or joining peers would match it without the snapshot."""
@@ -74,14 +74,14 @@ def create_files(
             shutil.rmtree(staging)
         staging.mkdir(mode=0o700, parents=True)
         HardStateFile.create(staging / "vote")
-        write_new(staging / "log", encode_log(header, Batch(sequence=0, commit_index=1, entries=list(entries))))
+        write_synced(staging / "log", encode_log(header, Batch(sequence=0, commit_index=1, entries=list(entries))))
         if snapshot is not None:
-            write_new(staging / "snapshot", snapshot.encode())
-        sync_folder(staging)
+            write_synced(staging / "snapshot", snapshot.encode())
+        sync_directory(staging)
         staging.rename(directory)
-        sync_folder(data_dir)
+        sync_directory(data_dir)
     except OSError as error:
-        raise MachineUnusable(
+        raise HostEnvironmentError(
             f"cannot write the data directory {data_dir}: {error.strerror or error}",
             hint="choose another one with --data-dir, or correct its permissions",
         ) from error
@@ -96,8 +96,8 @@ def open_journal(data_dir: Path, *, cluster_id: str | None, name: str) -> Durabl
     """
     directory = raft_directory(data_dir)
     if not directory.is_dir():
-        raise corrupt(directory, "it is missing, but this peer has been part of a cluster")
+        raise corruption_error(directory, "it is missing, but this peer has been part of a cluster")
     try:
         return DurableJournal(directory, cluster_id=cluster_id, name=name)
     except OSError as error:
-        raise MachineUnusable(f"cannot open {directory}: {error.strerror or error}") from error
+        raise HostEnvironmentError(f"cannot open {directory}: {error.strerror or error}") from error

@@ -10,7 +10,7 @@ from pathlib import Path
 from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage.wal import DurableJournal
-from raftchaos.errors import MachineUnusable, Refused
+from raftchaos.errors import HostEnvironmentError, Refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +74,6 @@ def _member_journal(data_dir: Path, name: str) -> Iterator[DurableJournal]:
             )
         yield journal
     except OSError as error:
-        raise MachineUnusable(f"cannot write {journal.path}: {error.strerror or error}") from error
+        raise HostEnvironmentError(f"cannot write {journal.path}: {error.strerror or error}") from error
     finally:
         journal.close(discard_changes=True)

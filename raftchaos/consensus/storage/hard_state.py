@@ -57,7 +57,7 @@ class HardState(Record, frozen=True):
         """
         if not slot.startswith(RAFT_VOTE.header):
             raise ValueError(f"it does not begin with {RAFT_VOTE.header!r}")
-        for _, body in sealed.records(slot[len(RAFT_VOTE.header) :], len(RAFT_VOTE.header)):
+        for _, body in sealed.iter_records(slot[len(RAFT_VOTE.header) :], len(RAFT_VOTE.header)):
             return unpack(body, cls)
         raise ValueError("its record is incomplete")
 
@@ -89,7 +89,7 @@ class HardStateFile:
         try:
             self._descriptor = os.open(path, os.O_RDWR)
         except FileNotFoundError:
-            raise files.corrupt(path, "it is missing, but other files of this peer exist") from None
+            raise files.corruption_error(path, "it is missing, but other files of this peer exist") from None
         try:
             self.state = self._read()
         except BaseException:
@@ -118,7 +118,7 @@ class HardStateFile:
                 problems.append(str(error))
         if not states:
             RAFT_VOTE.check_version(slots[0], self.path)
-            raise files.corrupt(self.path, problems[0])
+            raise files.corruption_error(self.path, problems[0])
         newest = max(states, key=lambda state: state.write_count)
         if problems:  # The damaged slot may have held a later vote.
             return replace(newest, recovering=True)

@@ -61,7 +61,7 @@ class Batch(Record, frozen=True):
 
 def encode_log(header: LogHeader, batch: Batch) -> bytes:
     """Return the content of a log file that holds one batch."""
-    return RAFT_LOG.header + sealed.record(pack(header)) + sealed.record(pack(batch))
+    return RAFT_LOG.header + sealed.encode_record(pack(header)) + sealed.encode_record(pack(batch))
 
 
 class _LogContent(NamedTuple):
@@ -74,18 +74,18 @@ def _read_log(path: Path) -> _LogContent:
     try:
         data = path.read_bytes()
     except FileNotFoundError:
-        raise files.corrupt(path, "it is missing, but other files of this peer exist") from None
+        raise files.corruption_error(path, "it is missing, but other files of this peer exist") from None
     RAFT_LOG.check_version(data, path)
     try:
         return _parse_log(data)
     except ValueError as error:
-        raise files.corrupt(path, str(error)) from None
+        raise files.corruption_error(path, str(error)) from None
 
 
 def _parse_log(data: bytes) -> _LogContent:
     if not data.startswith(RAFT_LOG.header):
         raise ValueError(f"it does not begin with {RAFT_LOG.header!r}")
-    records = list(sealed.records(data[len(RAFT_LOG.header) :], len(RAFT_LOG.header)))
+    records = list(sealed.iter_records(data[len(RAFT_LOG.header) :], len(RAFT_LOG.header)))
     if len(records) < 2:
         raise ValueError("its header or its first batch is missing")
     header = unpack(records[0][1], LogHeader)
@@ -112,7 +112,7 @@ def _read_snapshot(path: Path) -> Snapshot | None:
     try:
         return Snapshot.decode(data)
     except ValueError as error:
-        raise files.corrupt(path, str(error)) from None
+        raise files.corruption_error(path, str(error)) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +166,7 @@ class DurableJournal(MemoryJournal):
         try:
             super().__init__(later_entries or [], snapshot)
         except ValueError as error:
-            raise files.corrupt(self.path, f"a membership change is invalid: {error}") from None
+            raise files.corruption_error(self.path, f"a membership change is invalid: {error}") from None
         self._checkpoint_required = later_entries is None
         self.initial_peers = self.header.initial_peers
         self.commit_index = max(self.commit_index, stored.commit_index)
@@ -184,7 +184,7 @@ class DurableJournal(MemoryJournal):
     def _check_owner(self, cluster_id: str | None, name: str) -> None:
         header = self.header
         if header.name != name or cluster_id not in (None, header.cluster_id):
-            raise files.corrupt(
+            raise files.corruption_error(
                 self.path,
                 f"it belongs to peer {header.name!r} of cluster {header.cluster_id}, "
                 f"expected {name!r} of {cluster_id or header.cluster_id}",
@@ -199,7 +199,7 @@ class DurableJournal(MemoryJournal):
         if covered < 0:
             problem = "it is missing" if snapshot is None else f"it ends with entry {snapshot.index}"
             first_index = self.header.snapshot_index + 1
-            raise files.corrupt(self.snapshot_path, f"{problem}, but the log begins with entry {first_index}")
+            raise files.corruption_error(self.snapshot_path, f"{problem}, but the log begins with entry {first_index}")
         if snapshot is None or covered == 0:
             return entries
         if covered <= len(entries) and entries[covered - 1][2] == snapshot.term:
@@ -210,7 +210,9 @@ class DurableJournal(MemoryJournal):
         self.term = self._hard_state.state.term
         self.voted_for = self._hard_state.state.voted_for
         if self.term < self.term_at(self.last_index):
-            raise files.corrupt(self._hard_state.path, f"its term {self.term} is older than the last entry of the log")
+            raise files.corruption_error(
+                self._hard_state.path, f"its term {self.term} is older than the last entry of the log"
+            )
         self._descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND)
         torn_bytes = os.fstat(self._descriptor).st_size - valid_bytes
         if torn_bytes:
@@ -218,7 +220,7 @@ class DurableJournal(MemoryJournal):
             os.ftruncate(self._descriptor, valid_bytes)
         # A killed process may have left changes that only the kernel has.
         os.fdatasync(self._descriptor)
-        files.sync_folder(self.path.parent)
+        files.sync_directory(self.path.parent)
         self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
         self._marker.move_to(self._sequence)
         self.recovering = self._hard_state.state.recovering
@@ -298,7 +300,7 @@ class DurableJournal(MemoryJournal):
             later_entries = self.entries[self.snapshot_index + 1 - self.first_index :]
             log_content = encode_log(header, replace(batch, entries=later_entries))
             checkpoint = _Checkpoint(self.snapshot, log_content, self._checkpoint_required)
-        write = PendingWrite(self._sequence, sealed.record(pack(batch)), checkpoint, self.last_index)
+        write = PendingWrite(self._sequence, sealed.encode_record(pack(batch)), checkpoint, self.last_index)
         self.pending_write = write
         self._unwritten = []
         self._written_commit_index = self.commit_index
@@ -321,12 +323,12 @@ class DurableJournal(MemoryJournal):
         """Write the files of a checkpoint under temporary names. Return False if it has to be postponed."""
         try:
             if checkpoint.snapshot is not None:
-                files.write_new(_staged(self.snapshot_path), checkpoint.snapshot.encode())
-            files.write_new(_staged(self.path), checkpoint.log_content)
+                files.write_synced(_staged(self.snapshot_path), checkpoint.snapshot.encode())
+            files.write_synced(_staged(self.path), checkpoint.log_content)
         except OSError as error:
             _staged(self.snapshot_path).unlink(missing_ok=True)
             _staged(self.path).unlink(missing_ok=True)
-            if checkpoint.required or error.errno not in files.NO_ROOM:
+            if checkpoint.required or error.errno not in files.DISK_FULL_ERRNOS:
                 raise
             logger.warning("no disk space for a snapshot, so the log keeps growing: %s", error.strerror)
             return False
@@ -336,9 +338,9 @@ class DurableJournal(MemoryJournal):
         if checkpoint.snapshot is not None:
             # The snapshot must be durable before the log that replaces its entries.
             _staged(self.snapshot_path).rename(self.snapshot_path)
-            files.sync_folder(self.path.parent)
+            files.sync_directory(self.path.parent)
         _staged(self.path).rename(self.path)
-        files.sync_folder(self.path.parent)
+        files.sync_directory(self.path.parent)
         old_descriptor = self._descriptor
         self._descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND)
         os.close(old_descriptor)

@@ -12,7 +12,7 @@ from raftchaos.consensus.transport.handshake import MAX_HELLO_BYTES, RejectionLo
 from raftchaos.records import wire
 
 KEEPALIVE: Final = wire.frame(b"")
-MAX_UNSENT_BYTES: Final = 4 * limits.FRAME
+MAX_UNSENT_BYTES: Final = 4 * limits.MAX_RAFT_FRAME_BYTES
 """A peer that leaves this much unread loses its connection. It must exceed the size of a snapshot."""
 
 
@@ -54,7 +54,7 @@ class Connection(asyncio.Protocol):
         self.written_at = self.opened_at
         self._owner = owner
         self._transport: asyncio.Transport | None = None
-        self._frames = wire.Frames(MAX_HELLO_BYTES)
+        self._frames = wire.FrameDecoder(MAX_HELLO_BYTES)
 
     # asyncio's interface
 
@@ -75,11 +75,11 @@ class Connection(asyncio.Protocol):
         self.received_at = self._loop.time()
         self._frames.feed(data)
         try:
-            while (body := self._frames.take()) is not None:
+            while (body := self._frames.next_frame()) is not None:
                 if body and not self._handle_frame(body):
                     self.close()
                     return
-        except wire.BadFrame as error:
+        except wire.FrameError as error:
             self._owner.rejections.record(self.socket_address, str(error))
             self.abort()
 
@@ -87,7 +87,7 @@ class Connection(asyncio.Protocol):
         if self.is_identified:
             return self._owner.on_frame(self, body)
         self.is_identified = self._owner.on_first_frame(self, body)
-        self._frames.most = limits.FRAME
+        self._frames.max_body_bytes = limits.MAX_RAFT_FRAME_BYTES
         self.handshake_ended.set()
         return self.is_identified
 
@@ -116,7 +116,7 @@ class Connection(asyncio.Protocol):
 
     def send(self, bodies: list[bytes]) -> bool:
         """Send frames. Return False if one is too large, the connection is closing, or the peer does not read."""
-        if self.is_closing or max(map(len, bodies)) > limits.FRAME:
+        if self.is_closing or max(map(len, bodies)) > limits.MAX_RAFT_FRAME_BYTES:
             return False
         if self.unsent_bytes > MAX_UNSENT_BYTES:
             self.abort()

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from raftchaos.address import parse_address
-from raftchaos.core.measures.minutes import MinuteCounts
+from raftchaos.core.measures.minutes import PerMinuteCounter
 from raftchaos.errors import UsageError
 from raftchaos.records import wire
 from raftchaos.records.record import pack, unpack
@@ -101,13 +101,13 @@ class RejectionLog:
     """Logs why connections were closed, limited per host and minute so that a scanner cannot fill the log."""
 
     def __init__(self) -> None:
-        self._counts = MinuteCounts()
+        self._counts = PerMinuteCounter()
 
     def record(self, socket_address: Any, reason: str, detail: str = "") -> None:
         """Log that the connection from a socket address was closed."""
         is_known = isinstance(socket_address, tuple)
         host = str(socket_address[0]) if is_known else "unknown address"
-        count = self._counts.note(host, time.monotonic())
+        count = self._counts.record(host, time.monotonic())
         if count > _LOGGED_PER_HOST_AND_MINUTE:
             return
         if count == _LOGGED_PER_HOST_AND_MINUTE:

@@ -23,8 +23,8 @@ from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.connection import KEEPALIVE, Connection
 from raftchaos.consensus.transport.handshake import HandshakeRefused, Hello, PeerIdentity, Refusal, RejectionLog
 from raftchaos.consensus.transport.messages import validate
-from raftchaos.errors import MachineUnusable, UsageError
-from raftchaos.identity.tls_listener import TlsListener, unfailing
+from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.identity.tls_listener import TlsListener, guard_protocol_factory
 
 logger = logging.getLogger(__name__)
 
@@ -118,12 +118,12 @@ class TcpNetwork:
         try:
             if self._tls is not None:
                 self._tls_server = TlsListener(self._tls.server, factory, on_handshake_error=self._on_tls_failure)
-                await self._tls_server.start(host, port, backlog=limits.HANDSHAKES_OPEN)
+                await self._tls_server.start(host, port, backlog=limits.MAX_OPEN_HANDSHAKES)
             else:
-                factory = unfailing(factory)
-                self._plain_server = await loop.create_server(factory, host, port, backlog=limits.HANDSHAKES_OPEN)
+                factory = guard_protocol_factory(factory)
+                self._plain_server = await loop.create_server(factory, host, port, backlog=limits.MAX_OPEN_HANDSHAKES)
         except OSError as error:
-            raise MachineUnusable(
+            raise HostEnvironmentError(
                 f"cannot listen for other peers on {self._listen_address}: {error.strerror or error}",
                 hint="another process may use the port; choose a free one with --raft-listen HOST:PORT",
             ) from error
@@ -269,7 +269,7 @@ class TcpNetwork:
         elif connection.is_outgoing:
             self._send_hello(connection, to=connection.peer)
         else:
-            if len(self._unidentified) >= limits.HANDSHAKES_OPEN:
+            if len(self._unidentified) >= limits.MAX_OPEN_HANDSHAKES:
                 oldest = next(iter(self._unidentified))
                 reason = "too many connections that have not identified themselves"
                 self.rejections.record(oldest.socket_address, reason)
@@ -330,7 +330,7 @@ class TcpNetwork:
         if connection.peer not in (None, peer.name):
             raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} responded")
         if peer.name not in self.addresses:
-            if not may_be_outdated or len(self.connections.keys() - self.addresses.keys()) >= limits.NODES:
+            if not may_be_outdated or len(self.connections.keys() - self.addresses.keys()) >= limits.MAX_NODES:
                 raise HandshakeRefused(handshake.NOT_A_MEMBER)
             return
         if self._directory_ids.get(peer.name, peer.directory_id) != peer.directory_id and not may_be_outdated:
@@ -413,7 +413,7 @@ class TcpNetwork:
                 elif current_time - connection.written_at > interval:
                     connection.write(KEEPALIVE)
             for connection in list(self._unidentified):
-                if current_time + interval - connection.opened_at > limits.HANDSHAKE:
+                if current_time + interval - connection.opened_at > limits.HANDSHAKE_TIMEOUT:
                     self.rejections.record(connection.socket_address, "it did not identify itself in time")
                     connection.abort()
 

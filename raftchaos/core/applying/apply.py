@@ -11,16 +11,16 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftchaos.core import answers, commands
-from raftchaos.core.answers import Answer
+from raftchaos.core.answers import CommandResult
 from raftchaos.core.applying import access, halts, nodes, outbox, runs, schedules, searches, tasks
-from raftchaos.core.applying.draft import Context, Draft
+from raftchaos.core.applying.draft import EntryContext, Transaction
 from raftchaos.core.commands import Command
 from raftchaos.core.state import ClusterState
 from raftchaos.model.events import Event
 
-__all__ = ["Applied", "Context", "apply"]
+__all__ = ["ApplyOutcome", "EntryContext", "apply"]
 
-Handler = Callable[[Draft, Any], Answer]
+Handler = Callable[[Transaction, Any], CommandResult]
 
 HANDLERS: dict[type[Command], Handler] = {
     commands.LeaderStarted: nodes.leader_started,
@@ -41,7 +41,7 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.HookCalled: tasks.hook_called,
     commands.ReplacePods: tasks.replace_pods,
     commands.WindDownTask: tasks.wind_down_task,
-    commands.JudgeStep: tasks.judge_step,
+    commands.JudgeStep: tasks.record_step_evaluation,
     commands.RecordFindings: searches.record_findings,
     commands.EndSearch: searches.end_search,
     commands.WatchRecovery: tasks.watch_recovery,
@@ -52,10 +52,10 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.StartRun: runs.start_run,
     commands.RunActive: runs.run_active,
     commands.RunFinished: runs.run_finished,
-    commands.SaveSchedule: schedules.save,
-    commands.SuspendSchedule: schedules.suspend,
-    commands.DropSchedule: schedules.drop,
-    commands.FireSchedule: schedules.fire,
+    commands.SaveSchedule: schedules.save_schedule,
+    commands.SuspendSchedule: schedules.suspend_schedule,
+    commands.DropSchedule: schedules.drop_schedule,
+    commands.FireSchedule: schedules.fire_schedule,
     commands.AddFreeze: schedules.add_freeze,
     commands.DropFreeze: schedules.drop_freeze,
     commands.Halt: halts.halt,
@@ -68,20 +68,20 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.SignWith: access.sign_with,
     commands.DropAuthority: access.drop_authority,
     commands.ReportIdentity: access.report_identity,
-    commands.NoticesDelivered: outbox.delivered,
+    commands.NoticesDelivered: outbox.notices_delivered,
 }
 """The handler of each command."""
 
 
-class Applied(NamedTuple):
+class ApplyOutcome(NamedTuple):
     """The new state, the result for the proposer, and the events of an applied command."""
 
     state: ClusterState
-    result: Answer
+    result: CommandResult
     events: tuple[Event, ...]
 
 
-def apply(state: ClusterState, command: Command, context: Context) -> Applied:
+def apply(state: ClusterState, command: Command, context: EntryContext) -> ApplyOutcome:
     """Apply a command to a state.
 
     A refused command changes nothing. The exception is `StartRun`, which records what the run is waiting for, or skips
@@ -90,12 +90,12 @@ def apply(state: ClusterState, command: Command, context: Context) -> Applied:
     current_term = max(state.term, context.term)
     if isinstance(command, commands.LeaderCommand) and command.term < current_term:
         message = f"the command has term {command.term}, the current one is {current_term}"
-        return Applied(state, answers.refuse(answers.STALE_TERM, message), ())
-    transaction = Draft(state, context)
+        return ApplyOutcome(state, answers.refuse(answers.STALE_TERM, message), ())
+    transaction = Transaction(state, context)
     # A halt was obeyed when it was requested, so it is logged even if its caller's token has expired meanwhile.
-    refusal = access.refuse_caller(transaction) if not isinstance(command, commands.Halt) else None
+    refusal = access.check_caller(transaction) if not isinstance(command, commands.Halt) else None
     if refusal is not None:
-        return Applied(state, refusal, ())
+        return ApplyOutcome(state, refusal, ())
     result = HANDLERS[type(command)](transaction, command)
-    outbox.collect(transaction)
-    return Applied(transaction.freeze(), result, tuple(transaction.events))
+    outbox.enqueue_notices(transaction)
+    return ApplyOutcome(transaction.commit(), result, tuple(transaction.events))

@@ -30,7 +30,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class Context(Struct, frozen=True):
+class EntryContext(Struct, frozen=True):
     """The metadata of the log entry that carries a command."""
 
     index: int
@@ -42,14 +42,14 @@ class Context(Struct, frozen=True):
     """The caller that sent the command, or None if a peer issued it on its own."""
 
 
-class Table(Mapping[K, V], Generic[K, V]):
+class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
     """A view of a published dict, which is copied on the first change."""
 
-    __slots__ = ("_changed", "_items")
+    __slots__ = ("_is_copied", "_items")
 
     def __init__(self, items: dict[K, V]) -> None:
         self._items = items
-        self._changed = False
+        self._is_copied = False
 
     def __getitem__(self, key: K) -> V:
         return self._items[key]
@@ -62,60 +62,60 @@ class Table(Mapping[K, V], Generic[K, V]):
 
     def put(self, key: K, value: V) -> None:
         """Set an item. A new key is added at the end."""
-        self._own()[key] = value
+        self._writable()[key] = value
 
     def drop(self, key: K) -> None:
         """Remove an item, if it exists."""
         if key in self._items:
-            del self._own()[key]
+            del self._writable()[key]
 
-    def items_now(self) -> dict[K, V]:
+    def to_dict(self) -> dict[K, V]:
         """Return the dict to publish, which is the original if nothing was changed."""
         return self._items
 
-    def _own(self) -> dict[K, V]:
-        if not self._changed:
+    def _writable(self) -> dict[K, V]:
+        if not self._is_copied:
             self._items = dict(self._items)
-            self._changed = True
+            self._is_copied = True
         return self._items
 
 
-class Draft:
+class Transaction:
     """The changes of one command. `base` is the state before it, and `commit` returns the state after it."""
 
-    nodes: Table[str, Node]
-    tasks: Table[str, Task]
-    runs: Table[RunId, Run]
-    finished: Table[str, bytes]
-    forgotten: Table[bytes, None]
-    unreverted: Table[RunId, Run]
-    halts: Table[str, HaltRecord]
-    lifted: Table[str, None]
-    completed: Table[str, int]
-    notices: Table[str, Notice]
-    schedules: Table[str, Schedule]
-    freezes: Table[str, Freeze]
+    nodes: CopyOnWriteDict[str, Node]
+    tasks: CopyOnWriteDict[str, Task]
+    runs: CopyOnWriteDict[RunId, Run]
+    finished: CopyOnWriteDict[str, bytes]
+    forgotten: CopyOnWriteDict[bytes, None]
+    unreverted: CopyOnWriteDict[RunId, Run]
+    halts: CopyOnWriteDict[str, HaltRecord]
+    lifted: CopyOnWriteDict[str, None]
+    completed: CopyOnWriteDict[str, int]
+    notices: CopyOnWriteDict[str, Notice]
+    schedules: CopyOnWriteDict[str, Schedule]
+    freezes: CopyOnWriteDict[str, Freeze]
 
-    def __init__(self, base: ClusterState, context: Context) -> None:
+    def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base
         self.context = context
         self.access = base.access
         self.notices_dropped = base.notices_dropped
         self.leadership = (base.term, base.leader, base.leader_ms)
         self.events: list[Event] = []
-        self._tables: dict[str, Table[Any, Any]] = {}
+        self._tables: dict[str, CopyOnWriteDict[Any, Any]] = {}
 
     if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any attribute name.
 
         def __getattr__(self, name):
             """Create a table on first use, since most commands need only one or two."""
-            if name not in TABLES:
+            if name not in TABLE_NAMES:
                 raise AttributeError(name)
-            table = self._tables[name] = Table(getattr(self.base, name))
+            table = self._tables[name] = CopyOnWriteDict(getattr(self.base, name))
             setattr(self, name, table)
             return table
 
-    def tell(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
+    def emit(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
         """Record an event of this command, together with its caller."""
         number = len(self.events)
         if self.context.caller is not None:
@@ -130,9 +130,9 @@ class Draft:
         """Add a new run."""
         transitions.check_run(None, transitions.PLAN, run.status)
         self.runs.put(run.id, run)
-        self._tell_run(run, "")
+        self._emit_run_status(run, "")
 
-    def move_run(self, run: Run, cause: str, status: RunStatus, **changes: Any) -> Run:
+    def transition_run(self, run: Run, cause: str, status: RunStatus, **changes: Any) -> Run:
         """Change a run's status and other fields, and emit the event.
 
         Raises:
@@ -140,7 +140,7 @@ class Draft:
         """
         transitions.check_run(run.status, cause, status)
         if "reason" in changes:
-            changes["reason"] = clip(changes["reason"], limits.RUN_REASON)
+            changes["reason"] = clip(changes["reason"], limits.MAX_RUN_REASON_BYTES)
         updated = replace(run, status=status, **changes)
         if updated.ended:
             # Targets matter only while faults may be active, and dropping them keeps an ended run small.
@@ -149,10 +149,10 @@ class Draft:
         self.runs.put(run.id, updated)
         if status is RunStatus.REVERT_FAILED:
             self.unreverted.put(run.id, updated)
-        self._tell_run(updated, str(run.status))
+        self._emit_run_status(updated, str(run.status))
         return updated
 
-    def move_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
+    def transition_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
         """Change a task's status and other fields, and emit the event.
 
         Raises:
@@ -161,17 +161,17 @@ class Draft:
         transitions.check_task(task.status, cause, status)
         updated = replace(task, status=status, **changes)
         self.tasks.put(task.id, updated)
-        reason = clip(describe_explanation(updated.explanation), limits.REASON)
+        reason = clip(describe_explanation(updated.explanation), limits.MAX_REASON_LENGTH)
         data = {"from": str(task.status), "to": str(status), "reason": reason}
-        self.tell(EventType.TASK_STATUS, data, task=task.id)
+        self.emit(EventType.TASK_STATUS, data, task=task.id)
         return updated
 
-    def freeze(self) -> ClusterState:
+    def commit(self) -> ClusterState:
         """Return the state after the command."""
         term, leader, leader_ms = self.leadership
         return replace(
             self.base,
-            **{name: table.items_now() for name, table in self._tables.items()},
+            **{name: table.to_dict() for name, table in self._tables.items()},
             term=term,
             leader=leader,
             leader_ms=leader_ms,
@@ -179,7 +179,7 @@ class Draft:
             notices_dropped=self.notices_dropped,
         )
 
-    def _tell_run(self, run: Run, previous_status: str) -> None:
+    def _emit_run_status(self, run: Run, previous_status: str) -> None:
         data: dict[str, Any] = {
             "from": previous_status,
             "to": str(run.status),
@@ -188,7 +188,7 @@ class Draft:
         }
         if run.effects:
             data["effects"] = [dict(effect) for effect in run.effects]
-        self.tell(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+        self.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
 
 
-TABLES: Final = frozenset(name for name, kind in Draft.__annotations__.items() if kind.startswith("Table["))
+TABLE_NAMES: Final = frozenset(name for name, kind in Transaction.__annotations__.items() if kind.startswith("Table["))

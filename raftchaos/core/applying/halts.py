@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raftchaos import limits
 from raftchaos.core import answers, commands, reasons
-from raftchaos.core.answers import Answer
-from raftchaos.core.applying.draft import Draft
+from raftchaos.core.answers import CommandResult
+from raftchaos.core.applying.draft import Transaction
 from raftchaos.core.applying.tasks import wind_down
 from raftchaos.core.state import HaltRecord
 from raftchaos.model.events import EventType
@@ -16,20 +16,20 @@ from raftchaos.model.statuses import TaskStatus
 _MAX_LISTED_HALTS = 20  # This bounds the result, which is cached in the replicated state.
 
 
-def halt(transaction: Draft, command: commands.Halt) -> Answer:
+def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
     """Halt the cluster and wind down all tasks. A halt that is in effect or was lifted changes nothing."""
-    if not 0 < len(command.id.encode()) <= limits.TASK_ID:
-        return answers.refuse(answers.USAGE, f"invalid halt id, expected 1 to {limits.TASK_ID} bytes")
+    if not 0 < len(command.id.encode()) <= limits.MAX_TASK_ID_LENGTH:
+        return answers.refuse(answers.USAGE, f"invalid halt id, expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes")
     if command.id in transaction.lifted:
         return answers.ok(id=command.id, lifted=True)
     if command.id in transaction.halts:
         return answers.ok(id=command.id, existing=True)
-    if len(transaction.halts) >= limits.HALTS:
+    if len(transaction.halts) >= limits.MAX_ACTIVE_HALTS:
         return answers.refuse(answers.REFUSED, f"{len(transaction.halts)} halts are already in force, the maximum")
-    reason = answers.clip(command.reason, limits.REASON)
-    origin = answers.clip(command.origin, limits.NAME)
+    reason = answers.clip(command.reason, limits.MAX_REASON_LENGTH)
+    origin = answers.clip(command.origin, limits.MAX_NAME_LENGTH)
     transaction.halts.put(command.id, HaltRecord(command.id, reason, origin, transaction.context.wall_ms))
-    transaction.tell(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
+    transaction.emit(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
     explanation = Explanation.of(None, HaltRequested(reason))
     for key in sorted(transaction.tasks):
         task = transaction.tasks[key]
@@ -38,14 +38,14 @@ def halt(transaction: Draft, command: commands.Halt) -> Answer:
     return answers.ok(id=command.id)
 
 
-def resume(transaction: Draft, command: commands.Resume) -> Answer:
+def resume(transaction: Transaction, command: commands.Resume) -> CommandResult:
     """Lift the named halts and keep the others. Halted tasks are not resumed."""
     lifted = sorted({name for name in command.halts if name in transaction.halts})
     for name in lifted:
         transaction.halts.drop(name)
         transaction.lifted.put(name, None)
-    while len(transaction.lifted) > limits.HALTS_LIFTED:
+    while len(transaction.lifted) > limits.MAX_LIFTED_HALTS:
         transaction.lifted.drop(next(iter(transaction.lifted)))
     if lifted:
-        transaction.tell(EventType.RESUMED, {"halts": lifted, "remaining": len(transaction.halts)})
+        transaction.emit(EventType.RESUMED, {"halts": lifted, "remaining": len(transaction.halts)})
     return answers.ok(lifted=lifted[:_MAX_LISTED_HALTS], remaining=sorted(transaction.halts)[:_MAX_LISTED_HALTS])

@@ -12,34 +12,34 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import admission, answers, commands, reasons
-from raftchaos.core.answers import Answer
+from raftchaos.core.answers import CommandResult
 from raftchaos.core.applying import outbox, transitions
-from raftchaos.core.applying.access import forget_node, key_of, remember_key
-from raftchaos.core.applying.draft import Draft
+from raftchaos.core.applying.access import admitted_key, pin_key, revoke_node
+from raftchaos.core.applying.draft import Transaction
 from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.names import is_label, is_name, is_proxy_name
-from raftchaos.model.nodes import Node, NodeStatus, Trouble
+from raftchaos.model.nodes import Node, NodeIncident, NodeStatus
 from raftchaos.model.runs import RunStatus
 
-_ADDRESS = 300
-_VERSION = 64
-_DIGEST = 64
+_MAX_ADDRESS_LENGTH = 300
+_MAX_VERSION_LENGTH = 64
+_SHA256_HEX_LENGTH = 64
 
 
-def leader_started(transaction: Draft, command: commands.LeaderStarted) -> Answer:
+def leader_started(transaction: Transaction, command: commands.LeaderStarted) -> CommandResult:
     """Record a leader and its term."""
     if (command.term, command.leader) != transaction.leadership[:2]:
         data = {"leader": command.leader, "term": command.term}
-        transaction.tell(EventType.LEADER_CHANGED, data, node=command.leader)
+        transaction.emit(EventType.LEADER_CHANGED, data, node=command.leader)
     transaction.leadership = (command.term, command.leader, transaction.context.wall_ms)
     return answers.ok(term=command.term)
 
 
-def admit_node(transaction: Draft, command: commands.AdmitNode) -> Answer:
+def admit_node(transaction: Transaction, command: commands.AdmitNode) -> CommandResult:
     """Bind a name to a data directory before its peer may vote. The node counts as failed until it registers."""
-    problem = _wrong_admission(command)
-    if not problem and len(command.key) not in (0, _DIGEST):
+    problem = _identity_problem(command)
+    if not problem and len(command.key) not in (0, _SHA256_HEX_LENGTH):
         problem = "invalid hash of a key"
     if problem:
         return answers.refuse(answers.USAGE, problem)
@@ -47,8 +47,8 @@ def admit_node(transaction: Draft, command: commands.AdmitNode) -> Answer:
     if existing is not None:
         if existing.directory != command.directory:
             return _name_taken(command.name)
-        if key_of(transaction, command.name) != command.key:
-            return _another_key(command.name)
+        if admitted_key(transaction, command.name) != command.key:
+            return _key_mismatch(command.name)
         return answers.ok(existing=True)
     if command.directory in transaction.access.revoked:
         return answers.refuse(
@@ -56,7 +56,7 @@ def admit_node(transaction: Draft, command: commands.AdmitNode) -> Answer:
             f"the data directory of {command.name} belonged to a node that was removed",
             hint="start it with an empty data directory (--data-dir)",
         )
-    if len(transaction.nodes) >= limits.NODES:
+    if len(transaction.nodes) >= limits.MAX_NODES:
         return answers.refuse(answers.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum")
     node = Node(
         name=command.name,
@@ -67,21 +67,21 @@ def admit_node(transaction: Draft, command: commands.AdmitNode) -> Answer:
         status=NodeStatus.FAILED,
         reasons=("it has not started as a member yet",),
     )
-    if admission.used(transaction.base) + admission.node_size(node) > limits.SNAPSHOT_WORKING:
+    if admission.used_bytes(transaction.base) + admission.max_node_bytes(node) > limits.MAX_ACTIVE_STATE_BYTES:
         return answers.refuse(answers.REFUSED, f"the replicated state has no space for {command.name}")
     transaction.nodes.put(node.name, node)
-    remember_key(transaction, command.name, command.key)
+    pin_key(transaction, command.name, command.key)
     return answers.ok()
 
 
-def register_node(transaction: Draft, command: commands.RegisterNode) -> Answer:
+def register_node(transaction: Transaction, command: commands.RegisterNode) -> CommandResult:
     """Register a new incarnation of a peer, which replaces any earlier one."""
-    problem = _wrong_registration(command)
+    problem = _registration_problem(command)
     if problem:
         return answers.refuse(answers.USAGE, problem)
     existing = transaction.nodes.get(command.name)
     if existing is None:
-        if len(transaction.nodes) >= limits.NODES:
+        if len(transaction.nodes) >= limits.MAX_NODES:
             return answers.refuse(
                 answers.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum"
             )
@@ -95,58 +95,59 @@ def register_node(transaction: Draft, command: commands.RegisterNode) -> Answer:
             f"incarnation {command.incarnation} of {command.name} was superseded by {existing.incarnation}",
             hint="two peers run from copies of one data directory; stop one of them",
         )
-    node = _node(command, existing)
+    node = _build_node(command, existing)
     if existing is not None and existing.incarnation:
         now_ms = transaction.context.wall_ms
-        node = replace(node, troubles=_troubles(existing, now_ms, reasons.RESTARTED, now_ms))
-    receiver_names = outbox.receivers(
+        node = replace(node, troubles=_updated_troubles(existing, now_ms, reasons.RESTARTED, now_ms))
+    receiver_names = outbox.receiver_names(
         [*(other for name, other in transaction.nodes.items() if name != node.name), node]
     )
-    if len(receiver_names) > limits.NOTIFIERS:
+    if len(receiver_names) > limits.MAX_NOTIFIERS:
         return answers.refuse(
             answers.REFUSED,
-            f"the nodes have notifiers with {len(receiver_names)} different names, expected at most {limits.NOTIFIERS}",
+            f"the nodes have notifiers with {len(receiver_names)} different names, "
+            f"expected at most {limits.MAX_NOTIFIERS}",
             hint="give a notifier the same name in the config file of each peer",
         )
-    if existing is None or admission.node_size(node) > admission.node_size(existing):
-        extra_bytes = admission.node_size(node) - (admission.node_size(existing) if existing else 0)
-        if extra_bytes > admission.free(transaction.base):
+    if existing is None or admission.max_node_bytes(node) > admission.max_node_bytes(existing):
+        extra_bytes = admission.max_node_bytes(node) - (admission.max_node_bytes(existing) if existing else 0)
+        if extra_bytes > admission.free_bytes(transaction.base):
             return answers.refuse(
                 answers.REFUSED, f"no space for {command.name}: its record takes {extra_bytes} more bytes"
             )
     transaction.nodes.put(node.name, node)
     data = {"incarnation": node.incarnation, "version": node.version}
-    transaction.tell(EventType.NODE_REGISTERED, data, node=node.name)
+    transaction.emit(EventType.NODE_REGISTERED, data, node=node.name)
     _end_earlier_runs(transaction, node)
-    outbox.retain(transaction)
+    outbox.drop_unknown_receivers(transaction)
     return answers.ok(incarnation=node.incarnation)
 
 
-def update_proxies(transaction: Draft, command: commands.UpdateProxies) -> Answer:
+def update_proxies(transaction: Transaction, command: commands.UpdateProxies) -> CommandResult:
     """Update the names of a node's proxies."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
-        return _no_incarnation(command.name, command.incarnation)
+        return _incarnation_not_found(command.name, command.incarnation)
     name_lists = command.proxies, command.called
-    if not all(len(names) <= limits.PROXIES and all(map(is_proxy_name, names)) for names in name_lists):
-        return answers.refuse(answers.USAGE, f"found invalid proxy names, or more than {limits.PROXIES} proxies")
+    if not all(len(names) <= limits.MAX_PROXIES and all(map(is_proxy_name, names)) for names in name_lists):
+        return answers.refuse(answers.USAGE, f"found invalid proxy names, or more than {limits.MAX_PROXIES} proxies")
     updated = replace(node, proxies=tuple(sorted(set(command.proxies))), called=tuple(sorted(set(command.called))))
-    extra_bytes = admission.node_size(updated) - admission.node_size(node)
-    if extra_bytes > 0 and extra_bytes > admission.free(transaction.base):
+    extra_bytes = admission.max_node_bytes(updated) - admission.max_node_bytes(node)
+    if extra_bytes > 0 and extra_bytes > admission.free_bytes(transaction.base):
         return answers.refuse(answers.REFUSED, "the replicated state has no space for more proxies")
     transaction.nodes.put(node.name, updated)
     return answers.ok()
 
 
-def node_failed(transaction: Draft, command: commands.NodeFailed) -> Answer:
+def node_failed(transaction: Transaction, command: commands.NodeFailed) -> CommandResult:
     """Mark a node as failed and end its runs. Its lease has expired, so its faults are already reverted."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
-        return _no_incarnation(command.name, command.incarnation)
+        return _incarnation_not_found(command.name, command.incarnation)
     if node.status is NodeStatus.FAILED:
         return answers.ok(existing=True)
     status_reason = "the leader could not renew its lease"
-    troubles = _troubles(node, transaction.context.wall_ms, reasons.NODE_FAILED)
+    troubles = _updated_troubles(node, transaction.context.wall_ms, reasons.NODE_FAILED)
     _set_status(
         transaction, node, NodeStatus.FAILED, (status_reason,), troubles, failed_index=transaction.context.index
     )
@@ -155,59 +156,62 @@ def node_failed(transaction: Draft, command: commands.NodeFailed) -> Answer:
         if run.node != node.name:
             continue
         if run.live:
-            transaction.move_run(run, command.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)
+            transaction.transition_run(run, command.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)
         elif run.status is RunStatus.PLANNED:
             skip_reason = reasons.NODE_DRAINED if node.drained else reasons.NODE_FAILED
-            transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=skip_reason)
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=skip_reason)
     return answers.ok()
 
 
-def node_active(transaction: Draft, command: commands.NodeActive) -> Answer:
+def node_active(transaction: Transaction, command: commands.NodeActive) -> CommandResult:
     """Mark a failed node as active again."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
-        return _no_incarnation(command.name, command.incarnation)
+        return _incarnation_not_found(command.name, command.incarnation)
     if node.status is not NodeStatus.FAILED:
         return answers.ok(existing=True)
-    _set_status(transaction, node, NodeStatus.ACTIVE, (), _troubles(node, transaction.context.wall_ms))
+    _set_status(transaction, node, NodeStatus.ACTIVE, (), _updated_troubles(node, transaction.context.wall_ms))
     return answers.ok()
 
 
-def node_degraded(transaction: Draft, command: commands.NodeDegraded) -> Answer:
+def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> CommandResult:
     """Mark a node as degraded, or as healthy again. A failed node stays failed."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
-        return _no_incarnation(command.name, command.incarnation)
+        return _incarnation_not_found(command.name, command.incarnation)
     if node.status is NodeStatus.FAILED:
         return answers.refuse(answers.REFUSED, f"{node.name} is failed")
     status_reasons = tuple(
-        answers.clip(reason, limits.UNWELL_REASON) for reason in command.reasons[: limits.UNWELL_REASONS]
+        answers.clip(reason, limits.MAX_DEGRADED_REASON_BYTES)
+        for reason in command.reasons[: limits.MAX_DEGRADED_REASONS]
     )
     status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
     if (status, status_reasons) != (node.status, node.reasons):
         trouble = status_reasons[0] if status_reasons else ""
-        _set_status(transaction, node, status, status_reasons, _troubles(node, transaction.context.wall_ms, trouble))
+        _set_status(
+            transaction, node, status, status_reasons, _updated_troubles(node, transaction.context.wall_ms, trouble)
+        )
     return answers.ok()
 
 
-def drain_node(transaction: Draft, command: commands.DrainNode) -> Answer:
+def drain_node(transaction: Transaction, command: commands.DrainNode) -> CommandResult:
     """Stop giving a node new runs, or start again."""
     node = transaction.nodes.get(command.name)
     if node is None:
-        return _no_node(command.name)
+        return _node_not_found(command.name)
     if node.drained != command.drained:
         transaction.nodes.put(node.name, replace(node, drained=command.drained))
         status = str(node.status)
         data = {"from": status, "to": status, "drained": command.drained, "reasons": list(node.reasons)}
-        transaction.tell(EventType.NODE_STATUS, data, node=node.name)
+        transaction.emit(EventType.NODE_STATUS, data, node=node.name)
     return answers.ok(drained=command.drained)
 
 
-def remove_node(transaction: Draft, command: commands.RemoveNode) -> Answer:
+def remove_node(transaction: Transaction, command: commands.RemoveNode) -> CommandResult:
     """Remove a node from the registry, which frees its name for a new peer."""
     node = transaction.nodes.get(command.name)
     if node is None or command.directory not in ("", node.directory):
-        return _no_node(command.name)
+        return _node_not_found(command.name)
     live_runs = sum(1 for run in transaction.runs.values() if run.node == node.name and run.live)
     if live_runs:
         return answers.refuse(
@@ -218,19 +222,19 @@ def remove_node(transaction: Draft, command: commands.RemoveNode) -> Answer:
     if len(transaction.nodes) == 1:
         return answers.refuse(answers.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     transaction.nodes.drop(node.name)
-    forget_node(transaction, node.name, node.directory)
+    revoke_node(transaction, node.name, node.directory)
     for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
         transaction.unreverted.drop(key)
     for key in sorted(transaction.runs):
         run = transaction.runs[key]
         if run.node == node.name and run.status is RunStatus.PLANNED:
-            transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NODE_REMOVED)
-    transaction.tell(EventType.NODE_REMOVED, {"incarnation": node.incarnation}, node=node.name)
-    outbox.retain(transaction)
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NODE_REMOVED)
+    transaction.emit(EventType.NODE_REMOVED, {"incarnation": node.incarnation}, node=node.name)
+    outbox.drop_unknown_receivers(transaction)
     return answers.ok(removed=node.name)
 
 
-def _node(command: commands.RegisterNode, existing: Node | None) -> Node:
+def _build_node(command: commands.RegisterNode, existing: Node | None) -> Node:
     return Node(
         name=command.name,
         incarnation=command.incarnation,
@@ -248,66 +252,72 @@ def _node(command: commands.RegisterNode, existing: Node | None) -> Node:
     )
 
 
-def _wrong_admission(command: commands.AdmitNode | commands.RegisterNode) -> str:
+def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> str:
     """Return why the identity that a peer claims is invalid, or an empty string."""
     checks: list[tuple[Any, str]] = [
         (is_name(command.name), "invalid node name, expected a DNS label"),
-        (0 < len(command.directory) <= limits.NAME * 2, "invalid id of a data directory"),
-        (max(len(command.raft_address), len(command.api_address)) <= _ADDRESS, "found an address that is too long"),
+        (0 < len(command.directory) <= limits.MAX_NAME_LENGTH * 2, "invalid id of a data directory"),
+        (
+            max(len(command.raft_address), len(command.api_address)) <= _MAX_ADDRESS_LENGTH,
+            "found an address that is too long",
+        ),
     ]
     return next((problem for passed, problem in checks if not passed), "")
 
 
-def _wrong_registration(command: commands.RegisterNode) -> str:
+def _registration_problem(command: commands.RegisterNode) -> str:
     """Return why a registration is invalid, or an empty string."""
     checks: list[tuple[Any, str]] = [
         (command.incarnation > 0, "found an incarnation below 1"),
-        (len(command.labels) <= limits.LABELS, f"found more than {limits.LABELS} labels"),
+        (len(command.labels) <= limits.MAX_LABELS, f"found more than {limits.MAX_LABELS} labels"),
         (all(is_label(text) for label in command.labels.items() for text in label), "invalid label"),
-        (len(command.capabilities) <= limits.PROXIES, "found too many capabilities"),
-        (all(0 < len(capability) <= limits.NAME for capability in command.capabilities), "invalid capability"),
-        (len(command.proxies) <= limits.PROXIES, f"found more than {limits.PROXIES} proxies"),
+        (len(command.capabilities) <= limits.MAX_PROXIES, "found too many capabilities"),
+        (
+            all(0 < len(capability) <= limits.MAX_NAME_LENGTH for capability in command.capabilities),
+            "invalid capability",
+        ),
+        (len(command.proxies) <= limits.MAX_PROXIES, f"found more than {limits.MAX_PROXIES} proxies"),
         (all(is_proxy_name(name) for name in command.proxies), "invalid name of a proxy"),
-        (len(command.version) <= _VERSION, "found a version that is too long"),
-        (len(command.notifiers) <= limits.NOTIFIERS, f"found more than {limits.NOTIFIERS} notifiers"),
+        (len(command.version) <= _MAX_VERSION_LENGTH, "found a version that is too long"),
+        (len(command.notifiers) <= limits.MAX_NOTIFIERS, f"found more than {limits.MAX_NOTIFIERS} notifiers"),
         (all(is_name(name) for name in command.notifiers), "invalid name of a notifier"),
         (not command.environment or is_name(command.environment), "invalid name of an environment"),
     ]
-    return _wrong_admission(command) or next((problem for passed, problem in checks if not passed), "")
+    return _identity_problem(command) or next((problem for passed, problem in checks if not passed), "")
 
 
-def _end_earlier_runs(transaction: Draft, node: Node) -> None:
+def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
     """End the runs of earlier incarnations. A peer registers only after it has reverted their faults."""
     for key in sorted(transaction.runs):
         run = transaction.runs[key]
         if run.node == node.name and run.live and run.incarnation < node.incarnation:
-            transaction.move_run(run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=reasons.RESTARTED)
+            transaction.transition_run(run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=reasons.RESTARTED)
     for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
         transaction.unreverted.drop(key)
 
 
-def _troubles(node: Node, now_ms: int, new_trouble: str = "", until_ms: int = 0) -> tuple[Trouble, ...]:
+def _updated_troubles(node: Node, now_ms: int, new_trouble: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
     """Return a node's recent troubles with the current one closed, and with `new_trouble` added if it is set."""
     closed = tuple(trouble if trouble.until_ms else replace(trouble, until_ms=now_ms) for trouble in node.troubles)
     if not new_trouble:
         return closed
-    return (*closed, Trouble(new_trouble, now_ms, until_ms, called=bool(node.called)))[-limits.TROUBLES :]
+    return (*closed, NodeIncident(new_trouble, now_ms, until_ms, called=bool(node.called)))[-limits.MAX_NODE_TROUBLES :]
 
 
 def _set_status(
-    transaction: Draft,
+    transaction: Transaction,
     node: Node,
     status: NodeStatus,
     status_reasons: tuple[str, ...],
-    troubles: tuple[Trouble, ...],
+    troubles: tuple[NodeIncident, ...],
     **changes: Any,
 ) -> None:
     transaction.nodes.put(node.name, replace(node, status=status, reasons=status_reasons, troubles=troubles, **changes))
     data = {"from": str(node.status), "to": str(status), "drained": node.drained, "reasons": list(status_reasons)}
-    transaction.tell(EventType.NODE_STATUS, data, node=node.name)
+    transaction.emit(EventType.NODE_STATUS, data, node=node.name)
 
 
-def _another_key(name: str) -> Answer:
+def _key_mismatch(name: str) -> CommandResult:
     return answers.refuse(
         answers.CONFLICT,
         f"{name} is already a node, and this request is not signed with its key",
@@ -316,7 +326,7 @@ def _another_key(name: str) -> Answer:
     )
 
 
-def _name_taken(name: str) -> Answer:
+def _name_taken(name: str) -> CommandResult:
     return answers.refuse(
         answers.CONFLICT,
         f"the name {name} is taken by a peer with another data directory",
@@ -324,7 +334,7 @@ def _name_taken(name: str) -> Answer:
     )
 
 
-def _no_node(name: str) -> Answer:
+def _node_not_found(name: str) -> CommandResult:
     return answers.refuse(
         answers.NOT_FOUND,
         f"there is no node {answers.quoted(name)}",
@@ -332,7 +342,7 @@ def _no_node(name: str) -> Answer:
     )
 
 
-def _no_incarnation(name: str, incarnation: int) -> Answer:
+def _incarnation_not_found(name: str, incarnation: int) -> CommandResult:
     return answers.refuse(
         answers.NOT_FOUND, f"incarnation {incarnation} of {answers.quoted(name)} is not the registered one"
     )

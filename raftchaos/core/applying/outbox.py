@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import history
-from raftchaos.core.answers import Answer, clip, ok
-from raftchaos.core.applying.draft import Draft
+from raftchaos.core.answers import CommandResult, clip, ok
+from raftchaos.core.applying.draft import Transaction
 from raftchaos.core.commands import NoticesDelivered
 from raftchaos.core.notices import Notice, NoticeKind
 from raftchaos.model.events import Event, EventType
@@ -27,57 +27,57 @@ from raftchaos.model.runs import RunStatus
 _MAX_REASON_CODES: Final = 4  # bounds the size of a notice; later reasons only add context
 
 
-def receivers(nodes: Iterable[Node]) -> tuple[str, ...]:
+def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
     """Return the sorted names of all receivers that these nodes have."""
     return tuple(sorted({name for node in nodes for name in node.notifiers}))
 
 
-def collect(transaction: Draft) -> None:
+def enqueue_notices(transaction: Transaction) -> None:
     """Add a notice for each important event of a command. If the outbox is full, drop and count the oldest."""
     if not transaction.events:
         return
-    important_events = [(event, kind) for event in transaction.events if (kind := _kind(event)) is not None]
+    important_events = [(event, kind) for event in transaction.events if (kind := _notice_kind(event)) is not None]
     if not important_events:
         return
-    names = receivers(transaction.nodes.values())
+    names = receiver_names(transaction.nodes.values())
     if not names:
         return
     for event, kind in important_events:
-        notice = _notice(event, kind, names)
+        notice = _build_notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
-            notice = _with_explanation(notice, history.load(transaction.finished[event.task]).explanation)
+            notice = _with_explanation(notice, history.decode_summary(transaction.finished[event.task]).explanation)
         transaction.notices.put(notice.id, notice)
-    while len(transaction.notices) > limits.NOTICES:
+    while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
         transaction.notices_dropped += 1
 
 
-def retain(transaction: Draft) -> None:
+def drop_unknown_receivers(transaction: Transaction) -> None:
     """Stop waiting for receivers that no registered node has anymore."""
-    registered = frozenset(receivers(transaction.nodes.values()))
+    registered = frozenset(receiver_names(transaction.nodes.values()))
     for notice in list(transaction.notices.values()):
-        _keep(transaction, notice, tuple(name for name in notice.waiting if name in registered))
+        _set_waiting(transaction, notice, tuple(name for name in notice.waiting if name in registered))
 
 
-def delivered(transaction: Draft, command: NoticesDelivered) -> Answer:
+def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
     """Record that a receiver has these notices, and remove those that every receiver has."""
     count = 0
-    for key in command.ids[: limits.NOTICES]:
+    for key in command.ids[: limits.MAX_PENDING_NOTICES]:
         notice = transaction.notices.get(key)
         if notice is not None and command.notifier in notice.waiting:
-            _keep(transaction, notice, tuple(name for name in notice.waiting if name != command.notifier))
+            _set_waiting(transaction, notice, tuple(name for name in notice.waiting if name != command.notifier))
             count += 1
     return ok(delivered=count)
 
 
-def _keep(transaction: Draft, notice: Notice, waiting: tuple[str, ...]) -> None:
+def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, ...]) -> None:
     if not waiting:
         transaction.notices.drop(notice.id)
     elif waiting != notice.waiting:
         transaction.notices.put(notice.id, replace(notice, waiting=waiting))
 
 
-def _kind(event: Event) -> NoticeKind | None:
+def _notice_kind(event: Event) -> NoticeKind | None:
     if event.type is EventType.HALTED:
         return NoticeKind.HALTED
     if event.type is EventType.RUN_STATUS:
@@ -87,7 +87,7 @@ def _kind(event: Event) -> NoticeKind | None:
     return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
 
 
-def _notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
+def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
     data = event.data
     return Notice(
         id=f"{event.index}-{event.number}",
@@ -98,8 +98,8 @@ def _notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
         node=event.node,
         status="" if kind is NoticeKind.HALTED else str(data["to"]),
         verdict=str(data.get("verdict", "")),
-        reason=clip(str(data["reason"]), limits.NOTICE_REASON),
-        by=clip(str(data.get("by", {}).get("name", "")), limits.NAME),
+        reason=clip(str(data["reason"]), limits.MAX_NOTICE_REASON_BYTES),
+        by=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
         waiting=names,
     )
 
@@ -107,6 +107,6 @@ def _notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
 def _with_explanation(notice: Notice, explanation: Explanation) -> Notice:
     return replace(
         notice,
-        plain_reason=clip(describe_explanation(explanation, plain=True), limits.NOTICE_REASON),
+        plain_reason=clip(describe_explanation(explanation, plain=True), limits.MAX_NOTICE_REASON_BYTES),
         reason_codes=tuple(reason.code for reason in explanation.reasons[:_MAX_REASON_CODES]),
     )

@@ -8,32 +8,32 @@ from typing import Final
 from raftchaos.core import commands, reasons, snapshot
 from raftchaos.core.access import Access
 from raftchaos.core.applying import outbox
-from raftchaos.core.applying.draft import Context, Draft
+from raftchaos.core.applying.draft import EntryContext, Transaction
 from raftchaos.core.applying.tasks import finish, wind_down
-from raftchaos.core.request_window import RequestWindow
+from raftchaos.core.request_window import ResultCache
 from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import TaskStatus
 
-_RESTORED: Final = Explanation.of(None, RestoredFromBackup())
+_RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoredState:
     """The initial state of a new cluster, and what was removed to produce it."""
 
     state: bytes
     """The encoded snapshot."""
     index: int
     """The snapshot's Raft index, which is one more than that of the saved state."""
-    ended: tuple[str, ...]
+    ended_tasks: tuple[str, ...]
     """The IDs of the tasks that were unfinished."""
-    dropped: tuple[str, ...]
+    dropped_nodes: tuple[str, ...]
     """The names of the old cluster's nodes."""
 
 
-def restored(data: bytes, wall_ms: int) -> Restored:
+def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     """Return the initial state of a new cluster, given a snapshot of an old one.
 
     All nodes, tokens and CAs are dropped. Unfinished tasks end as halted, or with the final status that they were about
@@ -43,30 +43,30 @@ def restored(data: bytes, wall_ms: int) -> Restored:
         ValueError: If the snapshot is invalid.
     """
     saved = snapshot.unpack(data)
-    index = saved.applied + 1
-    transaction = Draft(saved.state, Context(index, wall_ms, 0))
+    index = saved.applied_index + 1
+    transaction = Transaction(saved.state, EntryContext(index, wall_ms, 0))
     unfinished = tuple(sorted(transaction.tasks))
     for task_id in unfinished:
-        _end(transaction, task_id)
+        _halt_task(transaction, task_id)
     nodes = tuple(sorted(transaction.nodes))
     for run in sorted(transaction.unreverted):
         transaction.unreverted.drop(run)
     for name in nodes:
         transaction.nodes.drop(name)
-    outbox.retain(transaction)
+    outbox.drop_unknown_receivers(transaction)
     transaction.leadership = (0, "", 0)
     transaction.access = Access()
-    state = transaction.freeze()
-    packed = snapshot.pack(snapshot.Snapshot(index, state, RequestWindow(), saved.audited))
-    return Restored(packed, index, unfinished, nodes)
+    state = transaction.commit()
+    packed = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), saved.last_audited_index))
+    return RestoredState(packed, index, unfinished, nodes)
 
 
-def _end(transaction: Draft, task_id: str) -> None:
+def _halt_task(transaction: Transaction, task_id: str) -> None:
     task = transaction.tasks[task_id]
     if task.status is not TaskStatus.REVERTING:
-        wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED, reasons.HALTED)
+        wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED_EXPLANATION, reasons.HALTED)
     for run in transaction.runs_of(task_id):
         if run.live:
-            transaction.move_run(run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)
+            transaction.transition_run(run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)
     task = transaction.tasks[task_id]
     finish(transaction, task, commands.FinishTask.kind)

@@ -12,34 +12,38 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import admission, answers, capability, commands, counting, reasons
-from raftchaos.core.answers import Answer
+from raftchaos.core.answers import CommandResult
 from raftchaos.core.applying import transitions
-from raftchaos.core.applying.draft import Draft
-from raftchaos.core.progress import ASSIGNED, Progress, slot_of, slots
+from raftchaos.core.applying.draft import Transaction
+from raftchaos.core.progress import ASSIGNED_MODES, Progress, slot_of, slots
 from raftchaos.errors import UsageError
 from raftchaos.model.events import EventType
 from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.runs import ANY_NODE, ON_PROXY, TOUCHED, Effect, Run, RunId, RunStatus
+from raftchaos.model.runs import ANY_NODE, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 
-_TARGET: Final = 256  # A target can be a path, a network or a command.
+_MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a command.
 
 
-def plan_runs(transaction: Draft, command: commands.PlanRuns | commands.OmitRuns) -> Answer:
+def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
     """Add the planner's next runs to a task, either all or none. Omitted runs are skipped immediately."""
     omitted = isinstance(command, commands.OmitRuns)
     task = transaction.tasks.get(command.task)
     if task is None:
-        return answers.no_task(command.task)
+        return answers.task_not_found(command.task)
     if task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}")
     progress = Progress(task, transaction.runs_of(task.id))
     planned: dict[RunId, float] = {}
     filled_slots: set[tuple[int, int, str]] = set()
     for text, seconds in command.runs:
-        run_id = _parse(text)
-        problem = "it is not a run id" if run_id is None else _not_next(progress.at(run_id.iteration), run_id, seconds)
+        run_id = _parse_run_id(text)
+        problem = (
+            "it is not a run id"
+            if run_id is None
+            else _planning_problem(progress.for_iteration(run_id.iteration), run_id, seconds)
+        )
         if run_id is None or problem:
             return answers.refuse(answers.REFUSED, f"{answers.clip(text, 120)} cannot be planned: {problem}")
         slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
@@ -51,7 +55,7 @@ def plan_runs(transaction: Draft, command: commands.PlanRuns | commands.OmitRuns
         return answers.refuse(answers.REFUSED, "the command names no runs")
     if task.status is TaskStatus.PENDING:
         started_ms = task.started_ms or transaction.context.wall_ms
-        transaction.move_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
+        transaction.transition_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
     elif not omitted and task.resting_ms:
         transaction.tasks.put(task.id, replace(task, resting_ms=0))
     for run_id, seconds in planned.items():
@@ -59,43 +63,43 @@ def plan_runs(transaction: Draft, command: commands.PlanRuns | commands.OmitRuns
         run = Run(run_id, RunStatus.PLANNED, run_id.node, planned_ms=planned_ms, duration_seconds=seconds)
         transaction.plan_run(run)
         if omitted:
-            transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NOT_WANTED)
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.CONDITION_FALSE)
     return answers.ok(planned=len(planned))
 
 
-def skip_run(transaction: Draft, command: commands.SkipRun) -> Answer:
+def skip_run(transaction: Transaction, command: commands.SkipRun) -> CommandResult:
     """Skip a planned run."""
-    run = _run(transaction, command.run)
+    run = _find_run(transaction, command.run)
     if run is None:
-        return _no_run(command.run)
+        return _run_not_found(command.run)
     if run.status is not RunStatus.PLANNED:
         return answers.refuse(answers.REFUSED, f"the run is {run.status}")
-    transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=command.reason)
+    transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=command.reason)
     return answers.ok()
 
 
-def start_run(transaction: Draft, command: commands.StartRun) -> Answer:
+def start_run(transaction: Transaction, command: commands.StartRun) -> CommandResult:
     """Grant a run to the requesting node. A refusal with `retryable` means that a later request may succeed."""
-    run = _run(transaction, command.run)
+    run = _find_run(transaction, command.run)
     task = None if run is None else transaction.tasks.get(run.id.task)
     if run is None or task is None:
-        return _no_run(command.run)
-    refusal = _not_allowed(transaction, task, run, command)
+        return _run_not_found(command.run)
+    refusal = _check_start_request(transaction, task, run, command)
     if refusal is not None:
         return refusal
-    if not command.targets and task.orchestration.mode in ASSIGNED:
+    if not command.targets and task.orchestration.mode in ASSIGNED_MODES:
         if run.node != ANY_NODE:  # An offer to any node stays open for the others.
-            transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NO_TARGET)
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NO_TARGET)
         return answers.refuse(answers.REFUSED, f"{command.node} has no target for it: another node must take it")
-    wait_reason = counting.BlastRadius(transaction.base).must_wait(task, run, command.node, command.targets)
+    wait_reason = counting.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
     if wait_reason:
         # Recording the request keeps the planner from skipping a run that a node is waiting for.
         waiting_run = replace(
-            run, asked_ms=transaction.context.wall_ms, reason=answers.clip(wait_reason, limits.RUN_REASON)
+            run, asked_ms=transaction.context.wall_ms, reason=answers.clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
         )
         transaction.runs.put(run.id, waiting_run)
         return answers.refuse(answers.REFUSED, wait_reason, retryable=True)
-    transaction.move_run(
+    transaction.transition_run(
         run,
         command.kind,
         RunStatus.GRANTED,
@@ -105,40 +109,42 @@ def start_run(transaction: Draft, command: commands.StartRun) -> Answer:
         granted_ms=transaction.context.wall_ms,
         reason="",
     )
-    services = _services(task, command)
+    services = _affected_services(task, command)
     if services != task.services:
         transaction.tasks.put(task.id, replace(task, services=services))
     return answers.ok(granted=True, run=str(run.id), durationSeconds=run.duration_seconds)
 
 
-def _services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
+def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
     """Return a task's services together with those of this run, limited to the first ones by name."""
-    proxies = {name.removeprefix(ON_PROXY) for name in command.targets if name.startswith(ON_PROXY)}
-    names = {answers.clip(name, limits.PROXY_NAME) for name in proxies or {f"node:{command.node}"}}
-    return tuple(sorted(names.union(task.services))[: limits.TASK_SERVICES])
+    proxies = {
+        name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
+    }
+    names = {answers.clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in proxies or {f"node:{command.node}"}}
+    return tuple(sorted(names.union(task.services))[: limits.MAX_TASK_SERVICES])
 
 
-def run_active(transaction: Draft, command: commands.RunActive) -> Answer:
+def run_active(transaction: Transaction, command: commands.RunActive) -> CommandResult:
     """Record that the faults of a granted run are active."""
-    run = _run(transaction, command.run)
+    run = _find_run(transaction, command.run)
     if run is None:
-        return _no_run(command.run)
+        return _run_not_found(command.run)
     if (run.node, run.incarnation) != (command.node, command.incarnation):
         return answers.refuse(answers.REFUSED, f"the run was not granted to this incarnation of {command.node}")
     if run.status is RunStatus.ACTIVE:
         return answers.ok(existing=True)
     if run.status is not RunStatus.GRANTED:
         return answers.refuse(answers.REFUSED, f"the run is {run.status}")
-    transaction.move_run(run, command.kind, RunStatus.ACTIVE, active_ms=transaction.context.wall_ms)
+    transaction.transition_run(run, command.kind, RunStatus.ACTIVE, active_ms=transaction.context.wall_ms)
     return answers.ok()
 
 
-def run_finished(transaction: Draft, command: commands.RunFinished) -> Answer:
+def run_finished(transaction: Transaction, command: commands.RunFinished) -> CommandResult:
     """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
-    run = _run(transaction, command.run)
-    unreverted_run = None if (run_id := _parse(command.run)) is None else transaction.unreverted.get(run_id)
+    run = _find_run(transaction, command.run)
+    unreverted_run = None if (run_id := _parse_run_id(command.run)) is None else transaction.unreverted.get(run_id)
     if run is None and unreverted_run is None:
-        return _no_run(command.run)
+        return _run_not_found(command.run)
     reported_run = run if run is not None else unreverted_run
     assert reported_run is not None
     if (
@@ -147,36 +153,40 @@ def run_finished(transaction: Draft, command: commands.RunFinished) -> Answer:
         or not reported_run.incarnation
     ):
         return answers.refuse(answers.REFUSED, f"the run was not granted to this incarnation of {command.node}")
-    if command.status not in transitions.REPORTED:
+    if command.status not in transitions.REPORTABLE_STATUSES:
         return answers.refuse(answers.USAGE, f"{answers.quoted(command.status)} is not a final status of a run")
     status = RunStatus(command.status)
     if unreverted_run is not None and status is not RunStatus.REVERT_FAILED:
-        return _reverted_late(transaction, unreverted_run, run, command)
+        return _record_late_revert(transaction, unreverted_run, run, command)
     if run is None:
         return answers.ok(existing=True)
-    effects = _effects(transaction, run, command)
+    effects = _bounded_effects(transaction, run, command)
     if run.live:
         reason = command.reason
         was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
         if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
-        if status is RunStatus.INTERRUPTED and reason == reasons.SEARCHED and run.active_ms:
+        if status is RunStatus.INTERRUPTED and reason == reasons.EXPLORATION_ENDED and run.active_ms:
             status = RunStatus.SUCCEEDED  # The end of an exploration is the normal end of its runs.
-        transaction.move_run(run, command.kind, status, reason=reason, effects=effects)
+        transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
         return answers.ok()
     if run.ended and not run.effects and effects:
-        _fill_effects(transaction, run, effects)
+        _add_late_effects(transaction, run, effects)
         return answers.ok(late=True)
     if run.ended:
         return answers.ok(existing=True)
     return answers.refuse(answers.REFUSED, f"the run is {run.status}")
 
 
-def _not_allowed(transaction: Draft, task: Task, run: Run, command: commands.StartRun) -> Answer | None:
+def _check_start_request(
+    transaction: Transaction, task: Task, run: Run, command: commands.StartRun
+) -> CommandResult | None:
     """Return a refusal if the node may not start this run, regardless of the blast radius."""
     node = transaction.nodes.get(command.node)
-    if len(command.targets) > limits.RUN_TARGETS or any(len(target) > _TARGET for target in command.targets):
-        return answers.refuse(answers.USAGE, f"expected at most {limits.RUN_TARGETS} targets with shorter names")
+    if len(command.targets) > limits.MAX_RUN_TARGETS or any(
+        len(target) > _MAX_TARGET_LENGTH for target in command.targets
+    ):
+        return answers.refuse(answers.USAGE, f"expected at most {limits.MAX_RUN_TARGETS} targets with shorter names")
     if transaction.halts:
         return answers.refuse(answers.HALTED, "the cluster is halted")
     if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
@@ -193,18 +203,18 @@ def _not_allowed(transaction: Draft, task: Task, run: Run, command: commands.Sta
         return answers.refuse(answers.REFUSED, f"the run is {run.status}")
     if run.node not in (node.name, ANY_NODE) or node.name not in task.targets:
         return answers.refuse(answers.REFUSED, f"the run is not offered to {node.name}")
-    return _cannot(node, task, run)
+    return _check_node_capability(node, task, run)
 
 
-def _cannot(node: Node, task: Task, run: Run) -> Answer | None:
-    unsupported = capability.why_not(node, [task.orchestration.steps[run.id.step]])
+def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
+    unsupported = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
     if unsupported:
-        return answers.refuse(answers.REFUSED, f"{node.name} cannot run it: {answers.listing(unsupported, 3)}")
+        return answers.refuse(answers.REFUSED, f"{node.name} cannot run it: {answers.join_names(unsupported, 3)}")
     # The peer's environment may have changed since the task was submitted.
-    return next(iter(admission.for_others({node.name: node}, (node.name,), task.orchestration)), None)
+    return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
 
 
-def _not_next(progress: Progress, run: RunId, seconds: float) -> str:
+def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
     """Return why a run cannot be planned now, or an empty string if it is the next attempt of its slot."""
     task = progress.task
     is_peer_to_peer = task.orchestration.mode is CoordinationMode.PEER_TO_PEER
@@ -212,7 +222,7 @@ def _not_next(progress: Progress, run: RunId, seconds: float) -> str:
         return "it does not belong to the task"
     if not 0 <= run.step < len(task.orchestration.steps):
         return "the task has no such step"
-    if not 0 < seconds <= limits.STEP_DURATION:
+    if not 0 < seconds <= limits.MAX_STEP_DURATION:
         return "its duration is out of range"
     if (run.node == ANY_NODE) is not is_peer_to_peer or (not is_peer_to_peer and run.node not in task.targets):
         return "its node is not a target"
@@ -226,52 +236,56 @@ def _not_next(progress: Progress, run: RunId, seconds: float) -> str:
     return "" if run == expected else f"the next attempt is {expected.attempt}"
 
 
-def _effects(transaction: Draft, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
+def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
     """Return the reported effects within their limits: one per fault, with few, short, non-negative counters."""
     task = transaction.tasks.get(run.id.task)
     fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
     bounded = []
     for effect in command.effects[:fault_count]:
-        names = sorted(effect, key=lambda name: (name != TOUCHED, name))
-        valid_names = [name for name in names if len(name.encode()) <= limits.EFFECT_NAME and effect[name] >= 0]
-        bounded.append({name: effect[name] for name in sorted(valid_names[: limits.EFFECT_COUNTS])})
+        names = sorted(effect, key=lambda name: (name != TOUCHED_COUNTER, name))
+        valid_names = [
+            name for name in names if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH and effect[name] >= 0
+        ]
+        bounded.append({name: effect[name] for name in sorted(valid_names[: limits.MAX_EFFECT_COUNTERS])})
     return tuple(bounded)
 
 
-def _fill_effects(transaction: Draft, run: Run, effects: tuple[Effect, ...]) -> None:
+def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect, ...]) -> None:
     updated = replace(run, effects=effects)
     transaction.runs.put(run.id, updated)
     status = str(run.status)
     data: dict[str, Any] = {"from": status, "to": status, "step": run.id.step, "reason": run.reason}
     data["effects"] = [dict(effect) for effect in effects]
-    transaction.tell(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+    transaction.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
 
 
-def _reverted_late(transaction: Draft, unreverted_run: Run, run: Run | None, command: commands.RunFinished) -> Answer:
+def _record_late_revert(
+    transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
+) -> CommandResult:
     """Record that a failed revert has now succeeded. The run leaves the blast radius, but its task stays failed."""
     transaction.unreverted.drop(unreverted_run.id)
     if run is not None:
         cleared = replace(run, targets=())
         transaction.runs.put(run.id, cleared)
-        effects = _effects(transaction, run, command)
+        effects = _bounded_effects(transaction, run, command)
         if effects and not run.effects:
-            _fill_effects(transaction, cleared, effects)
+            _add_late_effects(transaction, cleared, effects)
     return answers.ok(reverted=True)
 
 
-def _parse(text: str) -> RunId | None:
+def _parse_run_id(text: str) -> RunId | None:
     try:
         run_id = RunId.parse(text)
     except UsageError:
         return None
     # Only the canonical form is accepted: int() also parses "+1", " 1" and "1_0", and not every integer can be stored.
-    return run_id if str(run_id) == text and len(text) <= limits.REASON else None
+    return run_id if str(run_id) == text and len(text) <= limits.MAX_REASON_LENGTH else None
 
 
-def _run(transaction: Draft, text: str) -> Run | None:
-    run_id = _parse(text)
+def _find_run(transaction: Transaction, text: str) -> Run | None:
+    run_id = _parse_run_id(text)
     return None if run_id is None else transaction.runs.get(run_id)
 
 
-def _no_run(text: str) -> Answer:
+def _run_not_found(text: str) -> CommandResult:
     return answers.refuse(answers.NOT_FOUND, f"there is no run {answers.quoted(text)} of an unfinished task")

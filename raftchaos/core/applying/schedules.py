@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import admission, answers, commands, reasons, targeting
-from raftchaos.core.answers import Answer
-from raftchaos.core.applying.access import is_good
-from raftchaos.core.applying.draft import Draft
+from raftchaos.core.answers import CommandResult
+from raftchaos.core.applying.access import is_token_valid
+from raftchaos.core.applying.draft import Transaction
 from raftchaos.core.applying.tasks import submit_task, wind_down
 from raftchaos.core.callers import Caller
 from raftchaos.hints import InspectWith
@@ -26,16 +26,16 @@ from raftchaos.model.schedules import Firing, Schedule
 from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
 
 
-def task_of(schedule: str, at_ms: int) -> str:
+def scheduled_task_id(schedule: str, at_ms: int) -> str:
     """Return the ID of the task that a schedule starts for this time, such as `nightly-20270131-020000`."""
     return f"{schedule}-{datetime.fromtimestamp(at_ms // 1000, UTC):%Y%m%d-%H%M%S}"
 
 
-def save(transaction: Draft, command: commands.SaveSchedule) -> Answer:
+def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> CommandResult:
     """Add or replace a schedule."""
     schedule = command.schedule
     existing = transaction.schedules.get(schedule.name)
-    if existing is None and len(transaction.schedules) >= limits.SCHEDULES:
+    if existing is None and len(transaction.schedules) >= limits.MAX_SCHEDULES:
         return answers.refuse(
             answers.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
         )
@@ -44,58 +44,66 @@ def save(transaction: Draft, command: commands.SaveSchedule) -> Answer:
         return answers.refuse(answers.REFUSED, message, hint="choose a time in the future")
     orchestration = schedule.orchestration
     nodes = transaction.base.nodes
-    refusals = admission.for_others(nodes, targeting.choose(nodes, orchestration).names, orchestration)
+    refusals = admission.check_environment(nodes, targeting.select_nodes(nodes, orchestration).names, orchestration)
     if refusals:
         return refusals[0]
-    schedule = _planned(transaction, schedule, schedule.next_ms, by=transaction.context.caller)
-    extra_bytes = admission.schedule_size(schedule) - (0 if existing is None else admission.schedule_size(existing))
-    if extra_bytes > admission.free(transaction.base):
+    schedule = _rescheduled(transaction, schedule, schedule.next_ms, by=transaction.context.caller)
+    extra_bytes = admission.max_schedule_bytes(schedule) - (
+        0 if existing is None else admission.max_schedule_bytes(existing)
+    )
+    if extra_bytes > admission.free_bytes(transaction.base):
         return answers.refuse(
             answers.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of a schedule"
         )
-    firings = _newest(transaction, existing.firings if existing is not None else (), schedule.history_limit)
+    firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
     transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
     return answers.ok(schedule=schedule.name, nextMs=schedule.next_ms)
 
 
-def suspend(transaction: Draft, command: commands.SuspendSchedule) -> Answer:
+def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule) -> CommandResult:
     """Suspend a schedule, or resume it on behalf of the caller."""
     schedule = transaction.schedules.get(command.name)
     if schedule is None:
-        return _unknown(command.name)
+        return _schedule_not_found(command.name)
     new_owner = None if command.suspended else transaction.context.caller
     updated = replace(schedule, suspended=command.suspended)
-    transaction.schedules.put(schedule.name, _planned(transaction, updated, command.next_ms, by=new_owner))
+    transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, by=new_owner))
     return answers.ok(schedule=schedule.name)
 
 
-def drop(transaction: Draft, command: commands.DropSchedule) -> Answer:
+def drop_schedule(transaction: Transaction, command: commands.DropSchedule) -> CommandResult:
     """Delete a schedule."""
     if command.name not in transaction.schedules:
-        return _unknown(command.name)
+        return _schedule_not_found(command.name)
     transaction.schedules.drop(command.name)
     return answers.ok(schedule=command.name)
 
 
-def fire(transaction: Draft, command: commands.FireSchedule) -> Answer:
+def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> CommandResult:
     """Start the task of a due schedule exactly once, and set the next due time."""
     schedule = transaction.schedules.get(command.name)
     if schedule is None:
-        return _unknown(command.name)
+        return _schedule_not_found(command.name)
     if schedule.suspended or schedule.next_ms != command.at_ms:
         return answers.refuse(answers.CONFLICT, f"the schedule {schedule.name} is not due since {command.at_ms}")
     if not (command.reason or command.orchestration):
-        transaction.schedules.put(schedule.name, _planned(transaction, schedule, command.next_ms))
+        transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
         return answers.ok(schedule=schedule.name)
     unfinished = [task for task in (firing.task for firing in schedule.firings) if task in transaction.tasks]
-    freeze_refusal = admission.frozen(transaction.base, transaction.context.wall_ms)
+    freeze_refusal = admission.check_freezes(transaction.base, transaction.context.wall_ms)
     reason = (
-        command.reason or _unwanted(transaction, schedule) or (str(freeze_refusal["error"]) if freeze_refusal else "")
+        command.reason
+        or _owner_problem(transaction, schedule)
+        or (str(freeze_refusal["error"]) if freeze_refusal else "")
     )
     if reason or command.orchestration is None:
-        return _note(transaction, schedule, command, Firing(command.at_ms, reason=answers.clip(reason, limits.REASON)))
+        return _record_firing(
+            transaction, schedule, command, Firing(command.at_ms, reason=answers.clip(reason, limits.MAX_REASON_LENGTH))
+        )
     if unfinished and schedule.policy is ConcurrencyPolicy.FORBID:
-        return _note(transaction, schedule, command, Firing(command.at_ms, reason=f"{unfinished[0]} is unfinished"))
+        return _record_firing(
+            transaction, schedule, command, Firing(command.at_ms, reason=f"{unfinished[0]} is unfinished")
+        )
     if unfinished and schedule.policy is ConcurrencyPolicy.REPLACE:
         for previous_task in (transaction.tasks[key] for key in unfinished):
             if previous_task.status is not TaskStatus.REVERTING:
@@ -110,36 +118,40 @@ def fire(transaction: Draft, command: commands.FireSchedule) -> Answer:
                 )
         # The schedule stays due until these tasks have ended.
         return answers.ok(schedule=schedule.name, waiting=unfinished)
-    task_id = task_of(schedule.name, command.at_ms)
+    task_id = scheduled_task_id(schedule.name, command.at_ms)
     result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
-    error = "" if result["ok"] else answers.clip(str(result["error"]), limits.REASON)
-    return _note(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
+    error = "" if result["ok"] else answers.clip(str(result["error"]), limits.MAX_REASON_LENGTH)
+    return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
 
 
-def _note(transaction: Draft, schedule: Schedule, command: commands.FireSchedule, firing: Firing) -> Answer:
-    firings = _newest(transaction, (*schedule.firings, firing), schedule.history_limit)
-    transaction.schedules.put(schedule.name, _planned(transaction, replace(schedule, firings=firings), command.next_ms))
+def _record_firing(
+    transaction: Transaction, schedule: Schedule, command: commands.FireSchedule, firing: Firing
+) -> CommandResult:
+    firings = _trim_firings(transaction, (*schedule.firings, firing), schedule.history_limit)
+    transaction.schedules.put(
+        schedule.name, _rescheduled(transaction, replace(schedule, firings=firings), command.next_ms)
+    )
     data = {"schedule": schedule.name, "atMs": firing.at_ms, "reason": firing.reason}
-    transaction.tell(EventType.SCHEDULE_FIRED, data, task=firing.task)
+    transaction.emit(EventType.SCHEDULE_FIRED, data, task=firing.task)
     return answers.ok(schedule=schedule.name, task=firing.task, reason=firing.reason)
 
 
-def _planned(transaction: Draft, schedule: Schedule, next_ms: int, by: Caller | None = None) -> Schedule:
+def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, by: Caller | None = None) -> Schedule:
     """Return the schedule with its next due time and, if `by` is given, with that caller as its owner."""
     if by is not None:
         schedule = replace(schedule, saved_by=by.name, by_token=bool(by.token), token=by.token)
     return replace(schedule, next_ms=next_ms, planned_ms=transaction.context.wall_ms)
 
 
-def _unwanted(transaction: Draft, schedule: Schedule) -> str:
+def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
     """Return why the owner's token no longer allows the schedule to start tasks, or an empty string."""
-    if not schedule.by_token or is_good(transaction, schedule.token):
+    if not schedule.by_token or is_token_valid(transaction, schedule.token):
         return ""
     remedy = f"an operator can resume it with `raftchaos schedule resume {schedule.name}`"
     return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
 
 
-def _newest(transaction: Draft, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
+def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
     """Keep the newest `count` firings. Those with unfinished tasks go last, as the concurrency policy needs them."""
     retained = list(firings)
     while len(retained) > count:
@@ -147,23 +159,23 @@ def _newest(transaction: Draft, firings: Sequence[Firing], count: int) -> tuple[
     return tuple(retained)
 
 
-def add_freeze(transaction: Draft, command: commands.AddFreeze) -> Answer:
+def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> CommandResult:
     """Add or replace a freeze."""
     freeze = command.freeze
     if freeze.to_ms <= freeze.from_ms:
         return answers.refuse(answers.USAGE, "the freeze ends before it begins")
     others = [other for key, other in transaction.freezes.items() if key != freeze.id]
     unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
-    if unexpired_count >= limits.FREEZES:
+    if unexpired_count >= limits.MAX_FREEZES:
         return answers.refuse(answers.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
     # Eviction waits this long because a clock that is temporarily ahead makes all freezes seem over.
-    if len(others) >= 2 * limits.FREEZES:
+    if len(others) >= 2 * limits.MAX_FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
-    transaction.freezes.put(freeze.id, replace(freeze, reason=answers.clip(freeze.reason, limits.REASON)))
+    transaction.freezes.put(freeze.id, replace(freeze, reason=answers.clip(freeze.reason, limits.MAX_REASON_LENGTH)))
     return answers.ok(freeze=freeze.id)
 
 
-def drop_freeze(transaction: Draft, command: commands.DropFreeze) -> Answer:
+def drop_freeze(transaction: Transaction, command: commands.DropFreeze) -> CommandResult:
     """Delete a freeze, ending it early."""
     if command.id not in transaction.freezes:
         return answers.refuse(answers.NOT_FOUND, f"there is no freeze {answers.quoted(command.id)}")
@@ -171,7 +183,7 @@ def drop_freeze(transaction: Draft, command: commands.DropFreeze) -> Answer:
     return answers.ok(freeze=command.id)
 
 
-def _unknown(name: str) -> Answer:
+def _schedule_not_found(name: str) -> CommandResult:
     return answers.refuse(
         answers.NOT_FOUND,
         f"there is no schedule {answers.quoted(name)}",

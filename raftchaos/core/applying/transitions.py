@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftchaos.core import commands
-from raftchaos.model.runs import LIVE, RunStatus
+from raftchaos.model.runs import LIVE_RUN_STATUSES, RunStatus
 from raftchaos.model.statuses import TaskStatus
 
 SUBMIT = commands.SubmitTask.kind
@@ -33,11 +33,11 @@ REMOVE = commands.RemoveNode.kind
 JUDGE = commands.JudgeStep.kind
 END_SEARCH = commands.EndSearch.kind
 
-STOPPING = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE, END_SEARCH)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE, END_SEARCH)
 """The commands that end or interrupt a task or one of its stages. They skip planned runs and revert live ones."""
 
 
-class RunMove(NamedTuple):
+class RunTransition(NamedTuple):
     """An allowed change of a run's status. `before` is None when the run is created."""
 
     before: RunStatus | None
@@ -45,7 +45,7 @@ class RunMove(NamedTuple):
     after: RunStatus
 
 
-class TaskMove(NamedTuple):
+class TaskTransition(NamedTuple):
     """An allowed change of a task's status. `before` is None when the task is created."""
 
     before: TaskStatus | None
@@ -53,7 +53,7 @@ class TaskMove(NamedTuple):
     after: TaskStatus
 
 
-REPORTED = (
+REPORTABLE_STATUSES = (
     RunStatus.SUCCEEDED,
     RunStatus.DONE,
     RunStatus.FAILED,
@@ -62,48 +62,52 @@ REPORTED = (
 )
 """The final statuses that a node may report for one of its runs."""
 
-_SKIPPING = (SKIP, START, *STOPPING, NODE_FAILED, REMOVE, OMIT)
-_LIVE = tuple(status for status in RunStatus if status in LIVE)
+_SKIPPING_CAUSES = (SKIP, START, *STOPPING_CAUSES, NODE_FAILED, REMOVE, OMIT)
+_LIVE_STATUSES = tuple(status for status in RunStatus if status in LIVE_RUN_STATUSES)
 
-RUN_MOVES: tuple[RunMove, ...] = (
-    RunMove(None, PLAN, RunStatus.PLANNED),
-    RunMove(RunStatus.PLANNED, START, RunStatus.GRANTED),
-    RunMove(RunStatus.GRANTED, ACTIVE, RunStatus.ACTIVE),
-    *(RunMove(RunStatus.PLANNED, cause, RunStatus.SKIPPED) for cause in _SKIPPING),
+RUN_TRANSITIONS: tuple[RunTransition, ...] = (
+    RunTransition(None, PLAN, RunStatus.PLANNED),
+    RunTransition(RunStatus.PLANNED, START, RunStatus.GRANTED),
+    RunTransition(RunStatus.GRANTED, ACTIVE, RunStatus.ACTIVE),
+    *(RunTransition(RunStatus.PLANNED, cause, RunStatus.SKIPPED) for cause in _SKIPPING_CAUSES),
     *(
-        RunMove(before, cause, RunStatus.REVERTING)
+        RunTransition(before, cause, RunStatus.REVERTING)
         for before in (RunStatus.GRANTED, RunStatus.ACTIVE)
-        for cause in STOPPING
+        for cause in STOPPING_CAUSES
     ),
-    *(RunMove(before, FINISHED, after) for before in _LIVE for after in REPORTED),
-    *(RunMove(before, cause, RunStatus.INTERRUPTED) for before in _LIVE for cause in (NODE_FAILED, REGISTER)),
+    *(RunTransition(before, FINISHED, after) for before in _LIVE_STATUSES for after in REPORTABLE_STATUSES),
+    *(
+        RunTransition(before, cause, RunStatus.INTERRUPTED)
+        for before in _LIVE_STATUSES
+        for cause in (NODE_FAILED, REGISTER)
+    ),
 )
 
-TASK_MOVES: tuple[TaskMove, ...] = (
-    TaskMove(None, SUBMIT, TaskStatus.PENDING),
-    TaskMove(None, SUBMIT, TaskStatus.AWAITING_APPROVAL),
-    TaskMove(TaskStatus.AWAITING_APPROVAL, APPROVE, TaskStatus.PENDING),
-    TaskMove(TaskStatus.PENDING, SUBMIT, TaskStatus.COMPLETED),
-    TaskMove(TaskStatus.PENDING, PLAN, TaskStatus.RUNNING),
-    TaskMove(TaskStatus.PENDING, PAUSE, TaskStatus.PAUSED),
-    TaskMove(TaskStatus.RUNNING, PAUSE, TaskStatus.PAUSED),
-    TaskMove(TaskStatus.PAUSED, RESUME, TaskStatus.PENDING),
-    TaskMove(TaskStatus.PAUSED, RESUME, TaskStatus.RUNNING),
+TASK_TRANSITIONS: tuple[TaskTransition, ...] = (
+    TaskTransition(None, SUBMIT, TaskStatus.PENDING),
+    TaskTransition(None, SUBMIT, TaskStatus.AWAITING_APPROVAL),
+    TaskTransition(TaskStatus.AWAITING_APPROVAL, APPROVE, TaskStatus.PENDING),
+    TaskTransition(TaskStatus.PENDING, SUBMIT, TaskStatus.COMPLETED),
+    TaskTransition(TaskStatus.PENDING, PLAN, TaskStatus.RUNNING),
+    TaskTransition(TaskStatus.PENDING, PAUSE, TaskStatus.PAUSED),
+    TaskTransition(TaskStatus.RUNNING, PAUSE, TaskStatus.PAUSED),
+    TaskTransition(TaskStatus.PAUSED, RESUME, TaskStatus.PENDING),
+    TaskTransition(TaskStatus.PAUSED, RESUME, TaskStatus.RUNNING),
     *(
-        TaskMove(before, cause, TaskStatus.REVERTING)
+        TaskTransition(before, cause, TaskStatus.REVERTING)
         for before in (TaskStatus.AWAITING_APPROVAL, TaskStatus.PENDING, TaskStatus.RUNNING, TaskStatus.PAUSED)
         for cause in (CANCEL, WIND_DOWN, HALT)
     ),
-    *(TaskMove(before, RECOVER, TaskStatus.RECOVERING) for before in (TaskStatus.RUNNING, TaskStatus.REVERTING)),
-    *(TaskMove(TaskStatus.RECOVERING, cause, TaskStatus.REVERTING) for cause in (CANCEL, HALT)),
+    *(TaskTransition(before, RECOVER, TaskStatus.RECOVERING) for before in (TaskStatus.RUNNING, TaskStatus.REVERTING)),
+    *(TaskTransition(TaskStatus.RECOVERING, cause, TaskStatus.REVERTING) for cause in (CANCEL, HALT)),
     *(
-        TaskMove(before, FINISH, after)
+        TaskTransition(before, FINISH, after)
         for before in (TaskStatus.RUNNING, TaskStatus.RECOVERING)
         for after in (TaskStatus.COMPLETED, TaskStatus.FAILED, TaskStatus.REVERT_FAILED)
     ),
-    TaskMove(TaskStatus.RECOVERING, FINISH, TaskStatus.ABORTED),
+    TaskTransition(TaskStatus.RECOVERING, FINISH, TaskStatus.ABORTED),
     *(
-        TaskMove(TaskStatus.REVERTING, FINISH, after)
+        TaskTransition(TaskStatus.REVERTING, FINISH, after)
         for after in (
             TaskStatus.FAILED,
             TaskStatus.ABORTED,
@@ -114,31 +118,31 @@ TASK_MOVES: tuple[TaskMove, ...] = (
     ),
 )
 
-_RUN_MOVES = frozenset(RUN_MOVES)
-_TASK_MOVES = frozenset(TASK_MOVES)
+_RUN_TRANSITION_SET = frozenset(RUN_TRANSITIONS)
+_TASK_TRANSITION_SET = frozenset(TASK_TRANSITIONS)
 
 
-class IllegalMove(Exception):
+class IllegalTransitionError(Exception):
     """A transition is not in the tables. This is a bug in a handler, which should have refused the command."""
 
 
-def run_may(before: RunStatus | None, cause: str, after: RunStatus) -> bool:
+def is_legal_for_run(before: RunStatus | None, cause: str, after: RunStatus) -> bool:
     """Return whether a run may make this transition."""
-    return RunMove(before, cause, after) in _RUN_MOVES
+    return RunTransition(before, cause, after) in _RUN_TRANSITION_SET
 
 
-def task_may(before: TaskStatus | None, cause: str, after: TaskStatus) -> bool:
+def is_legal_for_task(before: TaskStatus | None, cause: str, after: TaskStatus) -> bool:
     """Return whether a task may make this transition."""
-    return TaskMove(before, cause, after) in _TASK_MOVES
+    return TaskTransition(before, cause, after) in _TASK_TRANSITION_SET
 
 
 def check_run(before: RunStatus | None, cause: str, after: RunStatus) -> None:
     """Raise `IllegalTransitionError` unless a run may make this transition."""
-    if not run_may(before, cause, after):
-        raise IllegalMove(f"a run cannot go from {before} to {after} because of {cause}")
+    if not is_legal_for_run(before, cause, after):
+        raise IllegalTransitionError(f"a run cannot go from {before} to {after} because of {cause}")
 
 
 def check_task(before: TaskStatus | None, cause: str, after: TaskStatus) -> None:
     """Raise `IllegalTransitionError` unless a task may make this transition."""
-    if not task_may(before, cause, after):
-        raise IllegalMove(f"a task cannot go from {before} to {after} because of {cause}")
+    if not is_legal_for_task(before, cause, after):
+        raise IllegalTransitionError(f"a task cannot go from {before} to {after} because of {cause}")

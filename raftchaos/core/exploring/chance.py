@@ -12,7 +12,7 @@ _MULTIPLIER: Final = 6364136223846793005
 _INCREMENT: Final = 1442695040888963407
 
 
-class Chance:
+class SeededRandom:
     """Knuth's 64-bit linear congruential generator (MMIX). Results are taken from the high bits of its state."""
 
     def __init__(self, *key: int) -> None:

@@ -13,12 +13,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos.core.exploring.chance import Chance
-from raftchaos.core.exploring.sets import minus
-from raftchaos.core.exploring.table import Dealt, Purpose
-from raftchaos.core.judging.duel import Duel
-from raftchaos.core.tickets import Ended, Result
-from raftchaos.model.weak_spots import Arm, Faults
+from raftchaos.core.exploring.chance import SeededRandom
+from raftchaos.core.exploring.sets import without_fault
+from raftchaos.core.exploring.table import Trial, TrialPurpose
+from raftchaos.core.judging.duel import PairedSequentialTest
+from raftchaos.core.tickets import ResponseClass, TrialOutcome
+from raftchaos.model.weak_spots import ArmResult, FaultSet
 
 _KEPT_DURATIONS: Final = 15
 _LOW_PRIORITY_FAILURE_RATE: Final = 0.2
@@ -28,7 +28,7 @@ _MIN_PLANNING_FAILURE_RATE: Final = 0.25
 _INITIAL_BLOCKS_IN_FLIGHT: Final = 4
 
 
-class Numbers(Struct, array_like=True):
+class AlphaBudget(Struct, array_like=True):
     """The allocator of test numbers, each of which stands for a part of the error budget.
 
     A test that confirms a weak spot returns its number for reuse. This is the online fallback procedure (Tian and
@@ -45,63 +45,63 @@ class Numbers(Struct, array_like=True):
         self.taken += 1
         return self.taken
 
-    def give_back(self, number: int) -> None:
+    def release(self, number: int) -> None:
         """Make the number of a test that confirmed a weak spot available again."""
         heappush(self.returned, number)
 
 
-class Tally(Struct, array_like=True):
+class ArmCounts(Struct, array_like=True):
     """The observed requests of one arm of a test."""
 
-    faults: Faults
+    faults: FaultSet
     requests: int = 0
     failed: int = 0
     late: int = 0
-    times: list[int] = []
+    durations_ms: list[int] = []
 
-    def add(self, outcome: Ended, failed: bool) -> None:
+    def add(self, outcome: TrialOutcome, failed: bool) -> None:
         """Count one request."""
         self.requests += 1
         self.failed += failed
-        self.late += outcome.result is Result.LATE
-        self.times = [*self.times, round(outcome.took_ms)][-_KEPT_DURATIONS:]
+        self.late += outcome.result is ResponseClass.LATE
+        self.durations_ms = [*self.durations_ms, round(outcome.duration_ms)][-_KEPT_DURATIONS:]
 
-    def arm(self) -> Arm:
+    def summary(self) -> ArmResult:
         """Return the counts as the findings report them."""
-        return Arm(self.faults, self.requests, self.failed, self.late, float(median(self.times or [0])))
+        return ArmResult(self.faults, self.requests, self.failed, self.late, float(median(self.durations_ms or [0])))
 
 
-class Standing(Struct, array_like=True):
+class PairedTestState(Struct, array_like=True):
     """The state of a paired test that is checkpointed for the next leader."""
 
     endpoint: str
     number: int
-    odd: bool
+    counts_suspicious: bool
     """Whether suspicious responses count as failures. Such a test cannot confirm a weak spot."""
-    turn: int | None
-    duel: Duel
-    tallies: list[Tally]
+    global_fault: int | None
+    statistic: PairedSequentialTest
+    arms: list[ArmCounts]
     """The arm of the full set, followed by the arm of each subset."""
 
     @classmethod
-    def begin(
+    def start(
         cls,
         endpoint: str,
-        faults: Faults,
+        faults: FaultSet,
         test_number: int,
         counts_suspicious: bool,
         global_fault: int | None,
         tolerance: float,
-    ) -> Standing:
+    ) -> PairedTestState:
         """Create the state of a test that has observed no block yet."""
-        arms = [Tally(faults), *(Tally(minus(faults, fault)) for fault in faults)]
+        arms = [ArmCounts(faults), *(ArmCounts(without_fault(faults, fault)) for fault in faults)]
         # The subset without the global fault cannot be part of a block.
         subset_count = len(faults) if global_fault is None else len(faults) - 1
-        statistic = Duel.begin(subset_count, test_number, tolerance)
+        statistic = PairedSequentialTest.start(subset_count, test_number, tolerance)
         return cls(endpoint, test_number, counts_suspicious, global_fault, statistic, arms)
 
 
-class Contest:
+class PairedTestRunner:
     """Issues the blocks of one paired test, and observes them in the same order.
 
     A trial that is unused or lost is reissued for the same slot of its block, so no block is omitted. If the set
@@ -109,94 +109,96 @@ class Contest:
     significant, while no global fault is active.
     """
 
-    def __init__(self, state: Standing, rng: Chance, max_set_size: int) -> None:
-        self.standing = state
-        self.faults = state.tallies[0].faults
-        self._chance = rng
-        self._at_once = max_set_size
-        global_fault = state.turn
-        self._arms = [arm for arm in state.tallies if global_fault is None or global_fault in arm.faults]
-        self._check = next(
-            (arm for arm in state.tallies if global_fault is not None and global_fault not in arm.faults), None
+    def __init__(self, state: PairedTestState, rng: SeededRandom, max_set_size: int) -> None:
+        self.state = state
+        self.faults = state.arms[0].faults
+        self._rng = rng
+        self._max_set_size = max_set_size
+        global_fault = state.global_fault
+        self._arms = [arm for arm in state.arms if global_fault is None or global_fault in arm.faults]
+        self._follow_up_arm = next(
+            (arm for arm in state.arms if global_fault is not None and global_fault not in arm.faults), None
         )
-        self._blocks: list[list[tuple[Tally, Dealt | None]]] = []
+        self._blocks: list[list[tuple[ArmCounts, Trial | None]]] = []
 
     @property
-    def turn(self) -> int | None:
+    def global_fault(self) -> int | None:
         """The global fault that must be active for the test's next trials, if any."""
-        return None if self.standing.duel.won else self.standing.turn
+        return None if self.state.statistic.is_significant else self.state.global_fault
 
     @property
-    def rate(self) -> float:
+    def failure_rate(self) -> float:
         """The estimated share of blocks in which the full set fails."""
-        return (self._arms[0].failed + 1) / (self.standing.duel.blocks + 1)
+        return (self._arms[0].failed + 1) / (self.state.statistic.blocks + 1)
 
     @property
-    def minor(self) -> bool:
+    def is_low_priority(self) -> bool:
         """Whether the test progresses slowly, or concerns a larger set than the document asks for."""
-        return self.rate < _LOW_PRIORITY_FAILURE_RATE or len(self.faults) > self._at_once
+        return self.failure_rate < _LOW_PRIORITY_FAILURE_RATE or len(self.faults) > self._max_set_size
 
-    def tickets(self, limit: int) -> list[Dealt]:
+    def issue_trials(self, limit: int) -> list[Trial]:
         """Return up to `limit` new trials: first for vacant slots, then for as many blocks as the test may need."""
-        statistic = self.standing.duel
-        if self._check is not None and statistic.won:
-            arms = [self._check]
-            wanted_blocks = statistic.blocks - self._check.requests
+        statistic = self.state.statistic
+        if self._follow_up_arm is not None and statistic.is_significant:
+            arms = [self._follow_up_arm]
+            wanted_blocks = statistic.blocks - self._follow_up_arm.requests
         else:
             arms = self._arms
             # Blocks in which the full set passes harm no request, so the test may plan for them.
-            expected_blocks = int(statistic.needed / max(_MIN_PLANNING_FAILURE_RATE, self.rate))
+            expected_blocks = int(statistic.min_remaining_blocks / max(_MIN_PLANNING_FAILURE_RATE, self.failure_rate))
             wanted_blocks = min(expected_blocks, _INITIAL_BLOCKS_IN_FLIGHT + 2 * statistic.blocks)
-        trials: list[Dealt] = []
+        trials: list[Trial] = []
         for index in range(max(wanted_blocks, len(self._blocks))):
             if len(trials) >= limit:
                 break
             if index == len(self._blocks):
-                self._blocks.append([(arm, None) for arm in self._chance.shuffled(arms)])
+                self._blocks.append([(arm, None) for arm in self._rng.shuffled(arms)])
             block = self._blocks[index]
             for slot, (arm, trial) in enumerate(block):
-                is_vacant = trial is None or (trial.closed and (trial.ended is None or trial.void))
+                is_vacant = trial is None or (trial.closed and (trial.outcome is None or trial.discarded))
                 if is_vacant and len(trials) < limit:
-                    trials.append(Dealt(Purpose.DUEL, arm.faults))
+                    trials.append(Trial(TrialPurpose.PAIRED_TEST, arm.faults))
                     block[slot] = arm, trials[-1]
         return trials
 
-    def count(self) -> None:
+    def observe_complete_blocks(self) -> None:
         """Feed complete blocks to the test, stopping at the first incomplete one."""
-        statistic = self.standing.duel
-        while self._blocks and not statistic.lost:
+        statistic = self.state.statistic
+        while self._blocks and not statistic.is_futile:
             block = self._blocks[0]
-            finished = [(arm, trial, trial.ended) for arm, trial in block if trial and trial.closed and trial.ended]
-            if len(finished) < len(block) or any(trial.void for _, trial, _ in finished):
+            finished = [(arm, trial, trial.outcome) for arm, trial in block if trial and trial.closed and trial.outcome]
+            if len(finished) < len(block) or any(trial.discarded for _, trial, _ in finished):
                 return
             del self._blocks[0]
             failed = {}
             touched = False
             for arm, trial, outcome in finished:
-                if outcome.result is Result.LOOKS_WRONG:
-                    failed[arm.faults] = self.standing.odd
+                if outcome.result is ResponseClass.LOOKS_WRONG:
+                    failed[arm.faults] = self.state.counts_suspicious
                 else:
-                    failed[arm.faults] = outcome.result is not Result.SERVED
+                    failed[arm.faults] = outcome.result is not ResponseClass.SERVED
                 touched |= trial.touched == self.faults
                 arm.add(outcome, failed[arm.faults])
-            if not statistic.won:
-                statistic.see(failed[self.faults], [failed[arm.faults] for arm in self._arms[1:]], touched=touched)
-                if self.standing.duel.won:
+            if not statistic.is_significant:
+                statistic.observe(failed[self.faults], [failed[arm.faults] for arm in self._arms[1:]], touched=touched)
+                if self.state.statistic.is_significant:
                     self._blocks = []
 
     @property
-    def won(self) -> bool:
+    def is_confirmed(self) -> bool:
         """Whether the set is proven to cause failures and to be minimal."""
-        follow_up = self._check
-        statistic = self.standing.duel
-        return statistic.won and (follow_up is None or (follow_up.requests >= statistic.blocks and not self._needless))
+        follow_up = self._follow_up_arm
+        statistic = self.state.statistic
+        return statistic.is_significant and (
+            follow_up is None or (follow_up.requests >= statistic.blocks and not self._fails_without_global_fault)
+        )
 
     @property
-    def _needless(self) -> bool:
+    def _fails_without_global_fault(self) -> bool:
         """Whether the follow-up arm fails more than once, and more than a third as often as the full set."""
-        return self._check is not None and self._check.failed > max(1, self._arms[0].failed / 3)
+        return self._follow_up_arm is not None and self._follow_up_arm.failed > max(1, self._arms[0].failed / 3)
 
     @property
-    def lost(self) -> bool:
+    def is_abandoned(self) -> bool:
         """Whether the test has ended without a finding."""
-        return self.standing.duel.lost or self._needless
+        return self.state.statistic.is_futile or self._fails_without_global_fault

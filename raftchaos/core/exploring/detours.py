@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core.exploring.baseline import LOOK, Baseline
-from raftchaos.core.exploring.sets import Field
-from raftchaos.core.exploring.table import Dealt
+from raftchaos.core.exploring.baseline import INITIAL_CONTROLS, Baseline
+from raftchaos.core.exploring.sets import SearchSpace
+from raftchaos.core.exploring.table import Trial
 
 _DETOURS_TO_PAUSE: Final = 3
 _DETOURS_TO_CONFIRM: Final = 8
@@ -22,41 +22,43 @@ _MAX_PAUSE_MS: Final = 65_000
 """Breakers stay open for up to a minute. A detour that lasts longer is the service's new normal path."""
 
 
-class Detours:
+class BreakerDetector:
     """The circuit breaker detection of one endpoint."""
 
-    def __init__(self, space: Field, baseline: Baseline) -> None:
-        self._field = space
+    def __init__(self, space: SearchSpace, baseline: Baseline) -> None:
+        self._space = space
         self._baseline = baseline
-        self._row = 0
-        self.certain = False
+        self._consecutive_detours = 0
+        self.is_confirmed = False
         """Whether the endpoint is known to have a breaker that the search can open."""
-        self.until_ms = 0.0
+        self.paused_until_ms = 0.0
         """The time until which the endpoint gets no faults, unless a request takes the normal path earlier."""
 
     @property
-    def most_share(self) -> float:
+    def max_share(self) -> float:
         """The largest share of requests that may take part. The remaining requests keep a breaker closed."""
-        return _MAX_SHARE_WITH_BREAKER if self.certain else 1.0
+        return _MAX_SHARE_WITH_BREAKER if self.is_confirmed else 1.0
 
-    def spoil(self, trial: Dealt) -> bool:
+    def observe(self, trial: Trial) -> bool:
         """Record the path of a finished trial, and return whether it met an open breaker and must be discarded."""
-        space = self._field
-        initial_reach = self._baseline.untouched
-        took_normal_path = all(proxy in trial.calls for proxy, controls in initial_reach.items() if controls == LOOK)
+        space = self._space
+        initial_reach = self._baseline.initial_reach
+        took_normal_path = all(
+            proxy in trial.calls for proxy, controls in initial_reach.items() if controls == INITIAL_CONTROLS
+        )
         if took_normal_path:
-            self._row = 0
-            self.until_ms = 0.0
+            self._consecutive_detours = 0
+            self.paused_until_ms = 0.0
             return False
         reached_new_proxy = not initial_reach.keys() >= trial.calls.keys()
         diverted_by_own_fault = any(
-            fault in space.everybody or space.proxy[fault] in initial_reach for fault in trial.touched
+            fault in space.global_faults or space.proxy_of[fault] in initial_reach for fault in trial.touched
         )
         if not reached_new_proxy or diverted_by_own_fault:
             return False
-        self._row += 1
-        if not self.until_ms and (self.certain or self._row >= _DETOURS_TO_PAUSE):
-            self.until_ms = trial.ended_ms + _MAX_PAUSE_MS
-        paused = trial.ended_ms < self.until_ms
-        self.certain = paused and (self.certain or self._row >= _DETOURS_TO_CONFIRM)
+        self._consecutive_detours += 1
+        if not self.paused_until_ms and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_PAUSE):
+            self.paused_until_ms = trial.ended_ms + _MAX_PAUSE_MS
+        paused = trial.ended_ms < self.paused_until_ms
+        self.is_confirmed = paused and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_CONFIRM)
         return paused

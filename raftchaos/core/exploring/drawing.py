@@ -12,13 +12,13 @@ from heapq import heapify, heappop, heappush
 from math import inf
 from typing import Final
 
-from raftchaos.core.exploring.baseline import SAMPLES
-from raftchaos.core.exploring.chance import Chance
-from raftchaos.core.exploring.endpoint import Endpoint
-from raftchaos.core.exploring.history import PRIOR, UNREFUTED
-from raftchaos.core.exploring.proofs import SWEPT, Proof
-from raftchaos.core.exploring.sets import Bans, parts, plus
-from raftchaos.model.weak_spots import Faults
+from raftchaos.core.exploring.baseline import MIN_SOLO_SAMPLES
+from raftchaos.core.exploring.chance import SeededRandom
+from raftchaos.core.exploring.endpoint import EndpointState
+from raftchaos.core.exploring.history import PRIOR_ODDS, STREAK_LIKELIHOOD
+from raftchaos.core.exploring.proofs import SCREENING_TRIALS, SetEvidence
+from raftchaos.core.exploring.sets import FaultSetIndex, subsets, with_fault
+from raftchaos.model.weak_spots import FaultSet
 
 _MAX_FAILURE_RISK: Final = 0.3
 """The highest acceptable probability that a trial fails, estimated from the evidence on its faults and pairs."""
@@ -36,183 +36,201 @@ _TIE_BREAKER_BITS: Final = 20
 _RANK_TOLERANCE: Final = 0.1
 """The relative and absolute amount by which a queued rank may be outdated before the set is queued again."""
 
-_Entry = tuple[float, int, Faults]
+_QueueEntry = tuple[float, int, FaultSet]
 """A set's rank (the lowest is sampled first), a tie breaker that prefers small sets, and the set."""
 
 
-class Drawing:
+class FaultSampler:
     """The open sets of one endpoint, in one priority queue for each global fault and one for no global fault."""
 
-    def __init__(self, endpoint: Endpoint, rng: Chance) -> None:
+    def __init__(self, endpoint: EndpointState, rng: SeededRandom) -> None:
         self.endpoint = endpoint
-        self._chance = rng
-        self._plans = -1
-        self._queues: dict[int | None, list[_Entry]] = {}
-        self._shunned = Bans()
-        self._parked: list[_Entry] = []  # These contain a suspected set.
-        self._waiting: list[_Entry] = []  # These have too many trials in flight.
-        self._count = 0
-        self.returned: deque[Faults] = deque(maxlen=_MAX_UNUSED_SETS)
+        self._rng = rng
+        self._sets_version = -1
+        self._queues: dict[int | None, list[_QueueEntry]] = {}
+        self._suspects = FaultSetIndex()
+        self._blocked: list[_QueueEntry] = []  # These contain a suspected set.
+        self._throttled: list[_QueueEntry] = []  # These have too many trials in flight.
+        self._sample_count = 0
+        self.unused_sets: deque[FaultSet] = deque(maxlen=_MAX_UNUSED_SETS)
         """The sets of trials that came back unused, which are issued again first."""
 
-    def prepare(self, suspects: set[Faults]) -> None:
+    def prepare(self, suspects: set[FaultSet]) -> None:
         """Update the queues before an assignment is built. Sets that contain one of `suspects` are not sampled."""
         endpoint = self.endpoint
-        requeued = self._waiting
-        self._waiting = []
-        if suspects != set(self._shunned.sets):
-            self._shunned = Bans(sorted(suspects))
-            requeued = requeued + self._parked
-            self._parked = []
+        requeued = self._throttled
+        self._throttled = []
+        if suspects != set(self._suspects.sets):
+            self._suspects = FaultSetIndex(sorted(suspects))
+            requeued = requeued + self._blocked
+            self._blocked = []
         for entry in requeued:
-            heappush(self._queues[endpoint.field.turn_of(entry[2])], entry)
-        if self._plans != endpoint.plans:
-            self._plans = endpoint.plans
+            heappush(self._queues[endpoint.space.global_fault_in(entry[2])], entry)
+        if self._sets_version != endpoint.sets_version:
+            self._sets_version = endpoint.sets_version
             self._queues = {}
-            self._parked = []
-            for faults, evidence in endpoint.proofs.items():
+            self._blocked = []
+            for faults, evidence in endpoint.evidence.items():
                 if endpoint.is_open(faults, evidence):
-                    self._queues.setdefault(endpoint.field.turn_of(faults), []).append(self._entry(faults, evidence))
+                    self._queues.setdefault(endpoint.space.global_fault_in(faults), []).append(
+                        self._queue_entry(faults, evidence)
+                    )
             for queue in self._queues.values():
                 heapify(queue)
 
-    def _entry(self, faults: Faults, evidence: Proof) -> _Entry:
-        tie_breaker = len(faults) << _TIE_BREAKER_BITS | self._chance.below(1 << _TIE_BREAKER_BITS)
+    def _queue_entry(self, faults: FaultSet, evidence: SetEvidence) -> _QueueEntry:
+        tie_breaker = len(faults) << _TIE_BREAKER_BITS | self._rng.below(1 << _TIE_BREAKER_BITS)
         return self._rank(faults, evidence), tie_breaker, faults
 
-    def _rank(self, faults: Faults, evidence: Proof, extra_trials: int = 0) -> float:
+    def _rank(self, faults: FaultSet, evidence: SetEvidence, extra_trials: int = 0) -> float:
         """Return how well a set has been examined, discounted if it is a likely weak spot.
 
         The likeliest weak spots are sets that break a fallback, and sets whose delays add up to too much.
         """
         endpoint = self.endpoint
         examined = evidence.examined + extra_trials
-        if len(faults) == 1 or evidence.streak >= SWEPT:
+        if len(faults) == 1 or evidence.streak >= SCREENING_TRIALS:
             return examined
-        expected_ms = endpoint.baseline.usual_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
-        is_slow = expected_ms > _MAX_LATENCY_SHARE * (endpoint.field.exploration.late_ms or inf)
-        if is_slow or not all(endpoint.routes.lead((), fault) for fault in faults):
+        expected_ms = endpoint.baseline.median_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
+        is_slow = expected_ms > _MAX_LATENCY_SHARE * (endpoint.space.exploration.late_ms or inf)
+        if is_slow or not all(endpoint.call_graph.leads_to((), fault) for fault in faults):
             return examined / _LIKELY_WEAK_SPOT_BOOST
         return examined
 
-    def open(self, global_fault: int | None) -> bool:
+    def has_open_sets(self, global_fault: int | None) -> bool:
         """Return whether any set needs trials under this global fault."""
         queue = self._queues.get(global_fault, [])
         endpoint = self.endpoint
         while queue and not self._is_open(queue[0][2]):
             heappop(queue)
-        deferred = (faults for _, _, faults in (*self._waiting, *self._parked))
+        deferred = (faults for _, _, faults in (*self._throttled, *self._blocked))
         return bool(queue) or any(
-            endpoint.field.turn_of(faults) == global_fault and self._is_open(faults) for faults in deferred
+            endpoint.space.global_fault_in(faults) == global_fault and self._is_open(faults) for faults in deferred
         )
 
-    def _is_open(self, faults: Faults) -> bool:
-        evidence = self.endpoint.proofs.get(faults)
+    def _is_open(self, faults: FaultSet) -> bool:
+        evidence = self.endpoint.evidence.get(faults)
         return evidence is not None and self.endpoint.is_open(faults, evidence)
 
-    def least(self, global_fault: int | None) -> float:
+    def lowest_rank(self, global_fault: int | None) -> float:
         """Return roughly how many trials the least examined open set has had under this global fault."""
         queue = self._queues.get(global_fault)
         return queue[0][0] if queue else 0.0
 
-    def swept(self, global_fault: int | None) -> bool:
+    def is_screened(self, global_fault: int | None) -> bool:
         """Return whether all sets under this global fault have had enough trials to make a weak spot unlikely."""
         endpoint = self.endpoint
         return not any(
-            evidence.touched < SWEPT
-            and endpoint.field.turn_of(faults) == global_fault
+            evidence.touched < SCREENING_TRIALS
+            and endpoint.space.global_fault_in(faults) == global_fault
             and endpoint.is_open(faults, evidence)
-            for faults, evidence in endpoint.proofs.items()
+            for faults, evidence in endpoint.evidence.items()
         )
 
-    def draw(self, global_fault: int | None, control_interval: int) -> Faults:
+    def sample(self, global_fault: int | None, control_interval: int) -> FaultSet:
         """Return the faults of the next trial, including the active global fault.
 
         On average, one trial in `control_interval` gets no other fault.
         """
         endpoint = self.endpoint
         control = () if global_fault is None else (global_fault,)
-        self._count += 1
-        if self._chance.below(control_interval) == 0:
+        self._sample_count += 1
+        if self._rng.below(control_interval) == 0:
             return control
-        while self.returned:
-            faults = self.returned.popleft()
-            if endpoint.field.turn_of(faults) == global_fault and self._allowed(faults) and self._ready(faults):
+        while self.unused_sets:
+            faults = self.unused_sets.popleft()
+            if (
+                endpoint.space.global_fault_in(faults) == global_fault
+                and self._is_allowed(faults)
+                and self._has_capacity(faults)
+            ):
                 return faults
-        if self._count % _MEASUREMENT_INTERVAL == 0 and (faults := self._unmeasured(global_fault)):
+        if self._sample_count % _MEASUREMENT_INTERVAL == 0 and (faults := self._unmeasured_set(global_fault)):
             return faults
-        faults = self._wanted(global_fault)
+        faults = self._next_open_set(global_fault)
         if not faults:
             return control
         has_unknown_latency = any(fault not in endpoint.extra_ms for fault in faults)
-        if has_unknown_latency or endpoint.field.odd.hit(faults) or endpoint.proofs[faults].wanted_alone:
+        if (
+            has_unknown_latency
+            or endpoint.space.suspicious.matches(faults)
+            or endpoint.evidence[faults].needs_solo_trial
+        ):
             return faults
-        return self._filled(faults)
+        return self._fill(faults)
 
-    def _allowed(self, faults: Faults) -> bool:
-        return not self._shunned.hit(faults) and not self.endpoint.field.broken.hit(faults)
+    def _is_allowed(self, faults: FaultSet) -> bool:
+        return not self._suspects.matches(faults) and not self.endpoint.space.broken.matches(faults)
 
-    def _ready(self, faults: Faults) -> bool:
+    def _has_capacity(self, faults: FaultSet) -> bool:
         """Return whether the set and its subsets may all have another trial in flight."""
-        evidence = self.endpoint.proofs
+        evidence = self.endpoint.evidence
         return all(
-            evidence[subset].ready for subset in parts(faults, 3 if len(faults) == 3 else 2) if subset in evidence
+            evidence[subset].has_capacity
+            for subset in subsets(faults, 3 if len(faults) == 3 else 2)
+            if subset in evidence
         )
 
-    def _unmeasured(self, global_fault: int | None) -> Faults:
+    def _unmeasured_set(self, global_fault: int | None) -> FaultSet:
         """Return a fault that lacks latency samples, with the faults that lead to its proxy, or the empty set."""
         endpoint = self.endpoint
         sets = (
-            plus(routes[0], fault)
-            for proxy, routes in endpoint.routes.to.items()
-            for fault in endpoint.field.at[proxy]
-            if len(endpoint.baseline.alone.get(fault, ())) < SAMPLES
+            with_fault(routes[0], fault)
+            for proxy, routes in endpoint.call_graph.routes.items()
+            for fault in endpoint.space.faults_at[proxy]
+            if len(endpoint.baseline.solo_samples.get(fault, ())) < MIN_SOLO_SAMPLES
         )
         eligible = [
-            faults for faults in sets if faults in endpoint.proofs and endpoint.field.turn_of(faults) == global_fault
+            faults
+            for faults in sets
+            if faults in endpoint.evidence and endpoint.space.global_fault_in(faults) == global_fault
         ]
-        faults = eligible[self._chance.below(len(eligible))] if eligible else ()
-        return faults if self._allowed(faults) and self._ready(faults) else ()
+        faults = eligible[self._rng.below(len(eligible))] if eligible else ()
+        return faults if self._is_allowed(faults) and self._has_capacity(faults) else ()
 
-    def _wanted(self, global_fault: int | None) -> Faults:
+    def _next_open_set(self, global_fault: int | None) -> FaultSet:
         """Return the least examined open set that may have a trial now, or the empty set."""
         queue = self._queues.get(global_fault, [])
-        while queue and len(self._waiting) < _MAX_THROTTLED_SETS:
+        while queue and len(self._throttled) < _MAX_THROTTLED_SETS:
             entry = heappop(queue)
             queued_rank, tie_breaker, faults = entry
             if not self._is_open(faults):
                 continue
-            evidence = self.endpoint.proofs[faults]
+            evidence = self.endpoint.evidence[faults]
             if self._rank(faults, evidence) > queued_rank * (1 + _RANK_TOLERANCE) + _RANK_TOLERANCE:
                 # Other trials have covered the set since it was queued.
-                heappush(queue, self._entry(faults, evidence))
-            elif self._shunned.hit(faults):
-                self._parked.append(entry)
-            elif not self._ready(faults):
-                self._waiting.append(entry)
+                heappush(queue, self._queue_entry(faults, evidence))
+            elif self._suspects.matches(faults):
+                self._blocked.append(entry)
+            elif not self._has_capacity(faults):
+                self._throttled.append(entry)
             else:
                 heappush(queue, (self._rank(faults, evidence, 1), tie_breaker, faults))
                 return faults
         return ()
 
-    def _filled(self, faults: Faults) -> Faults:
+    def _fill(self, faults: FaultSet) -> FaultSet:
         """Extend a set greedily by the faults that cover the most open pairs, within the risk and latency budgets."""
         endpoint = self.endpoint
-        space = endpoint.field
+        space = endpoint.space
         if space.exploration.at_once == 1:
             return faults
         extra_ms = endpoint.extra_ms
         late_ms = space.exploration.late_ms or inf
-        budget_ms = _MAX_LATENCY_SHARE * late_ms - endpoint.baseline.usual_ms - sum(extra_ms[fault] for fault in faults)
-        risk_budget = _MAX_FAILURE_RISK - sum(_risk(subset, endpoint.proofs.get(subset)) for subset in parts(faults, 2))
+        budget_ms = (
+            _MAX_LATENCY_SHARE * late_ms - endpoint.baseline.median_ms - sum(extra_ms[fault] for fault in faults)
+        )
+        risk_budget = _MAX_FAILURE_RISK - sum(
+            _failure_risk(subset, endpoint.evidence.get(subset)) for subset in subsets(faults, 2)
+        )
         scores = {}  # The gain in coverage and the risk of failure that each further fault would add.
         for fault in extra_ms:
-            evidence = endpoint.proofs.get((fault,))
-            if fault not in space.everybody and (evidence is None or self._harmless(evidence)):
-                scores[fault] = 0.0, _risk((fault,), evidence)
+            evidence = endpoint.evidence.get((fault,))
+            if fault not in space.global_faults and (evidence is None or self._is_combinable(evidence)):
+                scores[fault] = 0.0, _failure_risk((fault,), evidence)
         for fault in faults:
-            scores = self._beside(scores, fault)
-        while len(faults) < int(endpoint.suspects.room):
+            scores = self._rescore(scores, fault)
+        while len(faults) < int(endpoint.triage.max_trial_size):
             allowed_ms = max(budget_ms, _NEGLIGIBLE_LATENCY_SHARE * late_ms) if budget_ms > 0 else budget_ms
             best_fault = None
             best_gain = 0.0
@@ -223,41 +241,43 @@ class Drawing:
             if best_fault is None:
                 break
             _, risk = scores.pop(best_fault)
-            excluded = any(index.completes(faults, best_fault) for index in (space.broken, self._shunned, space.odd))
-            if not excluded and endpoint.routes.lead(faults, best_fault):
-                faults = plus(faults, best_fault)
+            excluded = any(
+                index.matches_with(faults, best_fault) for index in (space.broken, self._suspects, space.suspicious)
+            )
+            if not excluded and endpoint.call_graph.leads_to(faults, best_fault):
+                faults = with_fault(faults, best_fault)
                 risk_budget -= risk
                 budget_ms -= extra_ms[best_fault]
-                scores = self._beside(scores, best_fault)
+                scores = self._rescore(scores, best_fault)
         return faults
 
-    def _harmless(self, evidence: Proof) -> bool:
+    def _is_combinable(self, evidence: SetEvidence) -> bool:
         """Return whether a set may share a trial: it does not fail often, and none of its faults masks another."""
-        if evidence.streak >= SWEPT:
-            return evidence.ready
-        tolerated_failure_rate = 0.1 + 2 * self.endpoint.baseline.failing
+        if evidence.streak >= SCREENING_TRIALS:
+            return evidence.has_capacity
+        tolerated_failure_rate = 0.1 + 2 * self.endpoint.baseline.failure_rate
         fails_often = evidence.failed >= 3 and evidence.failed > evidence.touched * tolerated_failure_rate
-        is_masked = evidence.drawn >= 4 + 8 * evidence.touched  # Few of its trials reach all of its proxies.
-        return evidence.ready and not fails_often and not is_masked
+        is_masked = evidence.issued >= 4 + 8 * evidence.touched  # Few of its trials reach all of its proxies.
+        return evidence.has_capacity and not fails_often and not is_masked
 
-    def _beside(self, scores: dict[int, tuple[float, float]], added: int) -> dict[int, tuple[float, float]]:
+    def _rescore(self, scores: dict[int, tuple[float, float]], added: int) -> dict[int, tuple[float, float]]:
         """Return the gain and risk of each fault that remains eligible once `added` is part of the trial."""
-        evidence_by_set = self.endpoint.proofs
-        proxy_of = self.endpoint.field.proxy
+        evidence_by_set = self.endpoint.evidence
+        proxy_of = self.endpoint.space.proxy_of
         new_scores = {}
         for fault, (gain, risk) in scores.items():
             pair = (fault, added) if fault < added else (added, fault)
             evidence = evidence_by_set.get(pair)
-            if evidence is None or evidence.won:
+            if evidence is None or evidence.is_significant:
                 if proxy_of[fault] != proxy_of[added]:
                     new_scores[fault] = gain, risk
-            elif self._harmless(evidence):
-                new_scores[fault] = gain + 1 / (1 + evidence.examined), risk + _risk(pair, evidence)
+            elif self._is_combinable(evidence):
+                new_scores[fault] = gain + 1 / (1 + evidence.examined), risk + _failure_risk(pair, evidence)
         return new_scores
 
 
-def _risk(faults: Faults, evidence: Proof | None) -> float:
+def _failure_risk(faults: FaultSet, evidence: SetEvidence | None) -> float:
     """Return the odds that a set is a weak spot, given its current streak of successes."""
-    if evidence is None or evidence.streak >= len(UNREFUTED):
+    if evidence is None or evidence.streak >= len(STREAK_LIKELIHOOD):
         return 0.0
-    return PRIOR[len(faults)] * UNREFUTED[evidence.streak]
+    return PRIOR_ODDS[len(faults)] * STREAK_LIKELIHOOD[evidence.streak]

@@ -12,19 +12,19 @@ from itertools import islice
 from math import prod
 from typing import Final
 
-from raftchaos.core.exploring.baseline import LOOK, MAJORITY, Baseline
-from raftchaos.core.exploring.detours import Detours
-from raftchaos.core.exploring.history import History
-from raftchaos.core.exploring.proofs import SWEPT, Proof
-from raftchaos.core.exploring.routes import Routes
-from raftchaos.core.exploring.sets import Field, minus, parts, within
-from raftchaos.core.exploring.suspects import Suspects
-from raftchaos.core.exploring.table import Dealt, Purpose
-from raftchaos.core.exploring.traffic import SILENT, Rate
-from raftchaos.core.tickets import Ended, Result
-from raftchaos.model.weak_spots import Doubt, Faults
+from raftchaos.core.exploring.baseline import INITIAL_CONTROLS, MAJORITY, Baseline
+from raftchaos.core.exploring.detours import BreakerDetector
+from raftchaos.core.exploring.history import OutcomeHistory
+from raftchaos.core.exploring.proofs import SCREENING_TRIALS, SetEvidence
+from raftchaos.core.exploring.routes import CallGraph
+from raftchaos.core.exploring.sets import SearchSpace, is_subset, subsets, without_fault
+from raftchaos.core.exploring.suspects import FailureTriage
+from raftchaos.core.exploring.table import Trial, TrialPurpose
+from raftchaos.core.exploring.traffic import MIN_PARTICIPANT_RATE, DecayingRate
+from raftchaos.core.tickets import ResponseClass, TrialOutcome
+from raftchaos.model.weak_spots import FaultSet, UndecidedReason
 
-MOST_SETS: Final = 40_000
+MAX_SETS: Final = 40_000
 """The most fault sets of one endpoint. All pairs fit, but triples may be left out."""
 _OUTAGE_MARGIN_MS: Final = 600
 """Trials issued within this time before or after a burst of failures without faults are not evidence."""
@@ -34,215 +34,229 @@ _REVIEW_INTERVAL_TRIALS: Final = 25
 _KEPT_FAILURES: Final = 64
 
 
-class Endpoint:
+class EndpointState:
     """Everything that the search knows about one endpoint of the entry."""
 
-    def __init__(self, name: str, space: Field, baseline: Baseline, routes: dict[str, list[Faults]]) -> None:
+    def __init__(self, name: str, space: SearchSpace, baseline: Baseline, routes: dict[str, list[FaultSet]]) -> None:
         self.name = name
-        self.field = space
+        self.space = space
         self.baseline = baseline
-        self.history = History()
-        self.routes = Routes(space, routes)
-        self.suspects = Suspects(space, self.history, self.routes)
-        self.proofs: dict[Faults, Proof] = {}
+        self.history = OutcomeHistory()
+        self.call_graph = CallGraph(space, routes)
+        self.triage = FailureTriage(space, self.history, self.call_graph)
+        self.evidence: dict[FaultSet, SetEvidence] = {}
         """The evidence for each set that can touch the endpoint's requests."""
-        self.plans = 0
+        self.sets_version = 0
         """A counter that increases whenever the open sets may have changed."""
-        self.extra_ms = {fault: baseline.extra_ms(fault) for fault in baseline.alone}
-        self.rates: dict[str, Rate] = {}
+        self.extra_ms = {fault: baseline.extra_ms(fault) for fault in baseline.solo_samples}
+        self.rates: dict[str, DecayingRate] = {}
         """The request rate at each node."""
-        self.participants = 0.0
+        self.participant_rate = 0.0
         """The participants per second that the endpoint can get while it has work."""
-        self._ill_until_ms = 0.0
-        self.detours = Detours(space, baseline)
-        self.noisy = baseline.noisy
-        self._stale = True
-        self._learned = 0
+        self._outage_until_ms = 0.0
+        self.breaker = BreakerDetector(space, baseline)
+        self.noisy = baseline.is_noisy
+        self._sets_outdated = True
+        self._evaluated_trials = 0
         # The share of requests that reach a fault's proxy, if it is small.
-        self._seldom: dict[int, float] = {}
+        self._reach_by_fault: dict[int, float] = {}
         # Coverage trials wait here so that the hold tests observe them in the order of issue.
-        self._drawn: deque[tuple[Dealt, list[tuple[Faults, Proof]]]] = deque()
-        self._proofs_of: dict[Dealt, list[tuple[Faults, Proof]]] = {}
-        self._failures: deque[Faults] = deque(maxlen=_KEPT_FAILURES)
+        self._unobserved: deque[tuple[Trial, list[tuple[FaultSet, SetEvidence]]]] = deque()
+        self._sets_by_trial: dict[Trial, list[tuple[FaultSet, SetEvidence]]] = {}
+        self._recent_failures: deque[FaultSet] = deque(maxlen=_KEPT_FAILURES)
 
     @property
-    def usable(self) -> bool:
+    def accepts_faults(self) -> bool:
         """Whether the baseline is measured and healthy, so that requests may get faults."""
-        return self.baseline.looked >= LOOK and not self.baseline.sick
+        return self.baseline.controls >= INITIAL_CONTROLS and not self.baseline.is_unhealthy
 
     @property
-    def awaited(self) -> bool:
+    def awaits_baseline(self) -> bool:
         """Whether the baseline is still being measured, and the endpoint has enough traffic to wait for that."""
-        has_traffic = self.baseline.others > _MAX_STRAY_REQUESTS and self.participants >= SILENT
-        return self.baseline.looked < LOOK and has_traffic
+        has_traffic = (
+            self.baseline.non_participants > _MAX_STRAY_REQUESTS and self.participant_rate >= MIN_PARTICIPANT_RATE
+        )
+        return self.baseline.controls < INITIAL_CONTROLS and has_traffic
 
-    def ill(self, now_ms: float) -> bool:
+    def is_paused(self, now_ms: float) -> bool:
         """Return whether faults are paused, because requests without any are failing or meeting an open breaker."""
-        return now_ms < max(self._ill_until_ms, self.detours.until_ms)
+        return now_ms < max(self._outage_until_ms, self.breaker.paused_until_ms)
 
-    def per_second(self, now_ms: float) -> float:
+    def request_rate(self, now_ms: float) -> float:
         """Return the recent requests per second, summed over all nodes."""
         return sum(rate.per_second(now_ms) for rate in self.rates.values())
 
-    def is_open(self, faults: Faults, evidence: Proof) -> bool:
+    def is_open(self, faults: FaultSet, evidence: SetEvidence) -> bool:
         """Return whether a set needs more trials. Triples and suspicious sets are only screened, not proven to hold."""
-        if evidence.held or evidence.doubt(self.noisy):
+        if evidence.holds or evidence.reason_to_stop(self.noisy):
             return False
-        if len(faults) > 2 or (self.field.odd.sets and self.field.odd.hit(faults)):
-            return evidence.touched - evidence.failed < SWEPT
+        if len(faults) > 2 or (self.space.suspicious.sets and self.space.suspicious.matches(faults)):
+            return evidence.touched - evidence.failed < SCREENING_TRIALS
         return True
 
-    def doubt(self, evidence: Proof) -> Doubt:
+    def undecided_reason(self, evidence: SetEvidence) -> UndecidedReason:
         """Return why a set that does not hold would be undecided if the search ended now."""
-        reason = evidence.doubt(self.noisy) or Doubt.RARE
+        reason = evidence.reason_to_stop(self.noisy) or UndecidedReason.RARE
         # Requests that fail early reach no proxy, so more traffic would not help.
-        failing = self.baseline.sick or (self.noisy and reason is Doubt.RARE)
-        return Doubt.FAILS_SOMETIMES if failing else reason
+        failing = self.baseline.is_unhealthy or (self.noisy and reason is UndecidedReason.RARE)
+        return UndecidedReason.FAILS_SOMETIMES if failing else reason
 
-    def plan(self) -> None:
+    def update_sets(self) -> None:
         """Recompute the fault sets if the call graph has changed."""
-        if self._stale and self.baseline.looked >= LOOK:
-            self._stale = False
-            self.proofs = {
-                faults: self.proofs.get(faults) or Proof(unseen=self.field.turn_of(faults) is not None)
-                for faults in islice(self.routes.sets(), MOST_SETS)
+        if self._sets_outdated and self.baseline.controls >= INITIAL_CONTROLS:
+            self._sets_outdated = False
+            self.evidence = {
+                faults: self.evidence.get(faults)
+                or SetEvidence(has_global_fault=self.space.global_fault_in(faults) is not None)
+                for faults in islice(self.call_graph.feasible_sets(), MAX_SETS)
             }
-            self.plans += 1
+            self.sets_version += 1
 
-    def include(self, proxy: str) -> None:
+    def assume_reached(self, proxy: str) -> None:
         """Assume that all requests reach a proxy at which they cannot be identified."""
-        if self.routes.to.get(proxy) != [()]:
-            self.routes.to[proxy] = [()]
-            self._stale = True
+        if self.call_graph.routes.get(proxy) != [()]:
+            self.call_graph.routes[proxy] = [()]
+            self._sets_outdated = True
 
-    def see_others(self, now_ms: float, requests: int, failed: int) -> None:
+    def record_non_participants(self, now_ms: float, requests: int, failed: int) -> None:
         """Count requests without a trial token. A burst of failures among them invalidates the surrounding trials."""
-        if self.baseline.see_others(requests, failed):
-            self._ill_until_ms = now_ms + _OUTAGE_MARGIN_MS
-            for trial, _ in reversed(self._drawn):
-                if trial.dealt_ms < now_ms - _OUTAGE_MARGIN_MS:
+        if self.baseline.record_non_participants(requests, failed):
+            self._outage_until_ms = now_ms + _OUTAGE_MARGIN_MS
+            for trial, _ in reversed(self._unobserved):
+                if trial.issued_ms < now_ms - _OUTAGE_MARGIN_MS:
                     break
-                trial.ill = True
+                trial.during_outage = True
 
-    def give(self, trial: Dealt) -> None:
+    def on_trial_issued(self, trial: Trial) -> None:
         """Register a new coverage trial with the evidence of each set that it includes."""
-        if trial.purpose is Purpose.DRAW and trial.faults:
+        if trial.purpose is TrialPurpose.COVERAGE and trial.faults:
             sets = [
-                (subset, self.proofs[subset])
-                for subset in parts(trial.faults, self.field.exploration.at_once)
-                if subset in self.proofs
+                (subset, self.evidence[subset])
+                for subset in subsets(trial.faults, self.space.exploration.at_once)
+                if subset in self.evidence
             ]
             for _, evidence in sets:
-                evidence.out += 1
-            if trial.faults in self.proofs:
-                self.proofs[trial.faults].out_alone += 1
-            self._drawn.append((trial, sets))
-            self._proofs_of[trial] = sets
+                evidence.in_flight += 1
+            if trial.faults in self.evidence:
+                self.evidence[trial.faults].solo_in_flight += 1
+            self._unobserved.append((trial, sets))
+            self._sets_by_trial[trial] = sets
 
-    def close(self, trial: Dealt) -> None:
+    def on_trial_closed(self, trial: Trial) -> None:
         """Learn from a closed trial, whose `touched` must already be set."""
-        sets = self._proofs_of.pop(trial, [])
+        sets = self._sets_by_trial.pop(trial, [])
         for faults, evidence in sets:
-            evidence.out -= 1
+            evidence.in_flight -= 1
             if faults == trial.faults:
-                evidence.out_alone -= 1
-        if trial.ended is not None and not trial.void:
-            is_control = trial.purpose is Purpose.DRAW and not trial.faults
-            trial.ended = self.baseline.compared(trial.ended, control=is_control)
-            trial.void = self.detours.spoil(trial)
-        if trial.purpose is Purpose.QUESTION:
-            self.suspects.answered(trial)
-            self.routes.answered(trial)
-        if trial.ended is not None and not trial.void and not trial.ill and trial.purpose is not Purpose.WATCH:
-            self._learn(trial, trial.ended, sets)
+                evidence.solo_in_flight -= 1
+        if trial.outcome is not None and not trial.discarded:
+            is_control = trial.purpose is TrialPurpose.COVERAGE and not trial.faults
+            trial.outcome = self.baseline.reclassify(trial.outcome, control=is_control)
+            trial.discarded = self.breaker.observe(trial)
+        if trial.purpose is TrialPurpose.DIAGNOSTIC:
+            self.triage.on_diagnostic_closed(trial)
+            self.call_graph.on_diagnostic_closed(trial)
+        if (
+            trial.outcome is not None
+            and not trial.discarded
+            and not trial.during_outage
+            and trial.purpose is not TrialPurpose.MONITORING
+        ):
+            self._evaluate(trial, trial.outcome, sets)
         else:
             sets.clear()
         self._advance_hold_tests()
 
     def _advance_hold_tests(self) -> None:
         """Feed closed trials to the hold tests in the order of issue, stopping at the first one still in flight."""
-        while self._drawn and self._drawn[0][0] not in self._proofs_of:
-            trial, sets = self._drawn.popleft()
-            if not trial.ill:
+        while self._unobserved and self._unobserved[0][0] not in self._sets_by_trial:
+            trial, sets = self._unobserved.popleft()
+            if not trial.during_outage:
                 for _, evidence in sets:
-                    evidence.bet(trial.bad, self.field.goal, trial.usual)
+                    evidence.observe(trial.counts_as_failure, self.space.hold_threshold, trial.baseline_rate)
 
-    def _learn(self, trial: Dealt, outcome: Ended, sets: list[tuple[Faults, Proof]]) -> None:
+    def _evaluate(self, trial: Trial, outcome: TrialOutcome, sets: list[tuple[FaultSet, SetEvidence]]) -> None:
         """Count a valid trial, and reduce `sets` in place to those whose hold tests must observe it."""
         baseline = self.baseline
         touched = trial.touched
-        failed = outcome.result in (Result.FAILED, Result.LATE)
+        failed = outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
         suspicious = (
-            outcome.result is Result.LOOKS_WRONG and baseline.odd < MAJORITY and not self.field.odd.hit(touched)
+            outcome.result is ResponseClass.LOOKS_WRONG
+            and baseline.suspicious_rate < MAJORITY
+            and not self.space.suspicious.matches(touched)
         )
-        baseline_rate = baseline.usually_odd
-        trial.bad = failed or suspicious
-        trial.usual = baseline_rate if suspicious else 0.0
+        baseline_rate = baseline.conservative_suspicious_rate
+        trial.counts_as_failure = failed or suspicious
+        trial.baseline_rate = baseline_rate if suspicious else 0.0
         self.history.add(touched, trial.calls, failed or suspicious)
-        self._stale |= self.routes.learn(trial, self.history)
-        self._learned += 1
-        if self._learned % _REVIEW_INTERVAL_TRIALS == 0:
-            self._review()
+        self._sets_outdated |= self.call_graph.learn(trial, self.history)
+        self._evaluated_trials += 1
+        if self._evaluated_trials % _REVIEW_INTERVAL_TRIALS == 0:
+            self._review_call_graph()
         self._measure(trial, outcome)
-        if self.field.broken.hit(touched):
+        if self.space.broken.matches(touched):
             sets.clear()
             return
         if touched:
-            self.suspects.see(touched, failed, suspicious, baseline.failing)
+            self.triage.record(touched, failed, suspicious, baseline.failure_rate)
         for faults, evidence in sets:
-            evidence.drawn += 1
-            if not self._seldom.keys().isdisjoint(faults):
-                evidence.reach = prod(self._seldom.get(fault, 1.0) for fault in faults)
-            if faults == touched and not trial.bad:
-                evidence.alone += 1
+            evidence.issued += 1
+            if not self._reach_by_fault.keys().isdisjoint(faults):
+                evidence.reach_probability = prod(self._reach_by_fault.get(fault, 1.0) for fault in faults)
+            if faults == touched and not trial.counts_as_failure:
+                evidence.solo_successes += 1
             elif faults == trial.faults:
-                evidence.missed += 1
+                evidence.solo_misses += 1
         if touched != trial.faults:
-            sets[:] = [(faults, evidence) for faults, evidence in sets if within(faults, touched)]
+            sets[:] = [(faults, evidence) for faults, evidence in sets if is_subset(faults, touched)]
         for _, evidence in sets:
             evidence.touched += 1
             evidence.failed += failed
-            evidence.odd += suspicious
-            evidence.usual += baseline_rate
-            evidence.streak = 0 if trial.bad and not trial.usual else evidence.streak + 1
+            evidence.suspicious += suspicious
+            evidence.expected_suspicious += baseline_rate
+            evidence.streak = 0 if trial.counts_as_failure and not trial.baseline_rate else evidence.streak + 1
         if failed and sets:
-            self._failures.append(touched)
+            self._recent_failures.append(touched)
 
-    def _review(self) -> None:
+    def _review_call_graph(self) -> None:
         """Correct the routes that were learned by coincidence."""
-        space = self.field
-        graph = self.routes
+        space = self.space
+        graph = self.call_graph
         history = self.history
-        self._stale |= graph.widen(history)
-        self._stale |= graph.review(graph.seldom(history), history)
-        self._stale |= graph.prune(history)
-        self._seldom = {fault: share for proxy, share in graph.seldom(history).items() for fault in space.at[proxy]}
+        self._sets_outdated |= graph.detect_caches(history)
+        self._sets_outdated |= graph.detect_fallbacks(graph.rarely_reached(history), history)
+        self._sets_outdated |= graph.prune_routes(history)
+        self._reach_by_fault = {
+            fault: share for proxy, share in graph.rarely_reached(history).items() for fault in space.faults_at[proxy]
+        }
 
-    def _measure(self, trial: Dealt, outcome: Ended) -> None:
+    def _measure(self, trial: Trial, outcome: TrialOutcome) -> None:
         """Update the baseline from a control trial, or a fault's latency from a trial in which it was alone."""
         baseline = self.baseline
         if not trial.faults:
-            baseline.see(trial, outcome.result, outcome.took_ms)
-            if baseline.noisy != self.noisy:
-                self.noisy = baseline.noisy
-                self.plans += 1
-        elif trial.touched == trial.faults and len(trial.faults) <= self.field.exploration.at_once:
+            baseline.record_control(trial, outcome.result, outcome.duration_ms)
+            if baseline.is_noisy != self.noisy:
+                self.noisy = baseline.is_noisy
+                self.sets_version += 1
+        elif trial.touched == trial.faults and len(trial.faults) <= self.space.exploration.at_once:
             for fault in trial.faults:
-                proxy = self.field.proxy[fault]
-                route = minus(trial.faults, fault)
-                if route in self.routes.to.get(proxy, ()):
-                    route_ms = baseline.usual_ms + sum(self.extra_ms.get(other, 0.0) for other in route)
-                    baseline.see_alone(fault, outcome.took_ms - route_ms, trial.calls.get(proxy, 0))
+                proxy = self.space.proxy_of[fault]
+                route = without_fault(trial.faults, fault)
+                if route in self.call_graph.routes.get(proxy, ()):
+                    route_ms = baseline.median_ms + sum(self.extra_ms.get(other, 0.0) for other in route)
+                    baseline.record_solo_trial(fault, outcome.duration_ms - route_ms, trial.calls.get(proxy, 0))
                     self.extra_ms[fault] = baseline.extra_ms(fault)
 
-    def explain(self, weak_spot: Faults) -> None:
+    def on_weak_spot(self, weak_spot: FaultSet) -> None:
         """Drop the supersets of a new weak spot, and stop counting its failures against the other faults involved."""
-        for touched in [faults for faults in self._failures if within(weak_spot, faults)]:
-            self._failures.remove(touched)
-            for subset in parts(touched, self.field.exploration.at_once):
-                if (evidence := self.proofs.get(subset)) is not None and evidence.failed:
-                    evidence.drawn -= 1
+        for touched in [faults for faults in self._recent_failures if is_subset(weak_spot, faults)]:
+            self._recent_failures.remove(touched)
+            for subset in subsets(touched, self.space.exploration.at_once):
+                if (evidence := self.evidence.get(subset)) is not None and evidence.failed:
+                    evidence.issued -= 1
                     evidence.touched -= 1
                     evidence.failed -= 1
-        self.proofs = {faults: evidence for faults, evidence in self.proofs.items() if not within(weak_spot, faults)}
-        self.plans += 1
+        self.evidence = {
+            faults: evidence for faults, evidence in self.evidence.items() if not is_subset(weak_spot, faults)
+        }
+        self.sets_version += 1

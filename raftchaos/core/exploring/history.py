@@ -10,35 +10,37 @@ from collections.abc import Iterable
 from math import exp, log
 from typing import Final
 
-from raftchaos.model.weak_spots import Faults
+from raftchaos.model.weak_spots import FaultSet
 
-_KEPT: Final = 1024
+_KEPT_TRIALS: Final = 1024
 """The history holds between this many trials and twice as many."""
-PRIOR: Final = (0.0, 0.15, 0.03, 0.004)
+PRIOR_ODDS: Final = (0.0, 0.15, 0.03, 0.004)
 """The prior odds that a set is a weak spot, indexed by its size."""
 _SEVERITIES: Final = ((0.95, 0.7), (0.5, 0.2), (0.2, 0.1))
 """The prior distribution of weak spots, as pairs of a failure rate and the share of weak spots that have it."""
-UNREFUTED: Final = tuple(sum(weight * (1 - rate) ** streak for rate, weight in _SEVERITIES) for streak in range(32))
+STREAK_LIKELIHOOD: Final = tuple(
+    sum(weight * (1 - rate) ** streak for rate, weight in _SEVERITIES) for streak in range(32)
+)
 """The probability that a weak spot lets a streak of requests succeed, indexed by the length of the streak."""
 _MAX_LOG_LIKELIHOOD_RATIO: Final = 200.0  # This keeps `exp` from overflowing.
 
 
-class History:
+class OutcomeHistory:
     """The faults that touched each recent trial, the proxies that it reached, and whether it failed."""
 
     def __init__(self) -> None:
         self._count = 0
         self._touched: dict[int, int] = {}
         self._reached: dict[str, int] = {}
-        self._bad = 0
+        self._failed = 0
 
-    def add(self, touched: Faults, reached: Iterable[str], failed: bool) -> None:
+    def add(self, touched: FaultSet, reached: Iterable[str], failed: bool) -> None:
         """Record a trial, and drop the older half of the history if it is full."""
-        if self._count == 2 * _KEPT:
-            self._count = _KEPT
-            self._touched = {fault: mask >> _KEPT for fault, mask in self._touched.items()}
-            self._reached = {proxy: mask >> _KEPT for proxy, mask in self._reached.items()}
-            self._bad >>= _KEPT
+        if self._count == 2 * _KEPT_TRIALS:
+            self._count = _KEPT_TRIALS
+            self._touched = {fault: mask >> _KEPT_TRIALS for fault, mask in self._touched.items()}
+            self._reached = {proxy: mask >> _KEPT_TRIALS for proxy, mask in self._reached.items()}
+            self._failed >>= _KEPT_TRIALS
         bit = 1 << self._count
         self._count += 1
         for fault in touched:
@@ -46,33 +48,33 @@ class History:
         for proxy in reached:
             self._reached[proxy] = self._reached.get(proxy, 0) | bit
         if failed:
-            self._bad |= bit
+            self._failed |= bit
 
-    def having(self, faults: Faults) -> int:
+    def touched_by(self, faults: FaultSet) -> int:
         """Return the mask of the trials that all of these faults touched. The empty set selects all trials."""
         mask = (1 << self._count) - 1
         for fault in faults:
             mask &= self._touched.get(fault, 0)
         return mask
 
-    def without(self, sets: Iterable[Faults]) -> int:
+    def untouched_by(self, sets: Iterable[FaultSet]) -> int:
         """Return the mask of the trials that none of these sets touched in full."""
-        mask = self.having(())
+        mask = self.touched_by(())
         for faults in sets:
-            mask &= ~self.having(faults)
+            mask &= ~self.touched_by(faults)
         return mask
 
-    def failed(self, mask: int) -> int:
+    def count_failed(self, mask: int) -> int:
         """Return how many trials of a mask failed."""
-        return (mask & self._bad).bit_count()
+        return (mask & self._failed).bit_count()
 
-    def reaching(self, mask: int, proxies: Iterable[str]) -> int:
+    def count_reaching(self, mask: int, proxies: Iterable[str]) -> int:
         """Return how many trials of a mask reached all of these proxies."""
         for proxy in proxies:
             mask &= self._reached.get(proxy, 0)
         return mask.bit_count()
 
-    def odds(self, faults: Faults, mask: int, background_rate: float) -> float:
+    def posterior_odds(self, faults: FaultSet, mask: int, background_rate: float) -> float:
         """Return the posterior odds that a set is a weak spot.
 
         Args:
@@ -80,8 +82,8 @@ class History:
             mask: The trials to take into account.
             background_rate: The failure rate if the set is harmless, strictly between 0 and 0.9.
         """
-        trials = self.having(faults) & mask
-        failures = self.failed(trials)
+        trials = self.touched_by(faults) & mask
+        failures = self.count_failed(trials)
         successes = trials.bit_count() - failures
 
         def likelihood_ratio(rate: float) -> float:
@@ -89,4 +91,4 @@ class History:
             return exp(min(_MAX_LOG_LIKELIHOOD_RATIO, log_ratio))
 
         bayes_factor = sum(weight * likelihood_ratio(rate) for rate, weight in _SEVERITIES if rate > background_rate)
-        return PRIOR[len(faults)] * bayes_factor
+        return PRIOR_ODDS[len(faults)] * bayes_factor

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.model.weak_spots import Exploration, Faults, Findings
+from raftchaos.model.weak_spots import Exploration, FaultSet, Findings
 
 
 def without_parameters(exploration: Exploration) -> Exploration:
@@ -17,14 +17,14 @@ def without_parameters(exploration: Exploration) -> Exploration:
     )
 
 
-def only(exploration: Exploration, findings: Findings, count: int) -> tuple[Exploration, Findings]:
+def truncate_findings(exploration: Exploration, findings: Findings, count: int) -> tuple[Exploration, Findings]:
     """Keep only the totals, the first `count` weak spots and their candidates, which are renumbered."""
     spots = findings.weak_spots[:count]
     sets = (faults for spot in spots for faults in (spot.faults, *(arm.faults for arm in spot.arms)))
     # An exploration must have at least one candidate.
     kept_indexes = sorted({index for faults in sets for index in faults}) or [0]
 
-    def renumber(faults: Faults) -> Faults:
+    def renumber(faults: FaultSet) -> FaultSet:
         return tuple(map(kept_indexes.index, faults))
 
     spots = tuple(

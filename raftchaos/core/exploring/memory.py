@@ -16,12 +16,12 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from raftchaos.core.exploring.baseline import Baseline
-from raftchaos.core.exploring.contests import Numbers, Standing
-from raftchaos.core.exploring.endpoint import Endpoint
-from raftchaos.core.exploring.proofs import Proof
-from raftchaos.core.exploring.sets import Field
-from raftchaos.core.exploring.turns import Schedule
-from raftchaos.model.weak_spots import Faults, Findings
+from raftchaos.core.exploring.contests import AlphaBudget, PairedTestState
+from raftchaos.core.exploring.endpoint import EndpointState
+from raftchaos.core.exploring.proofs import SetEvidence
+from raftchaos.core.exploring.sets import SearchSpace
+from raftchaos.core.exploring.turns import GlobalFaultState
+from raftchaos.model.weak_spots import FaultSet, Findings
 from raftchaos.records.record import unpack
 
 _UNLOGGED_TESTS: Final = 4
@@ -31,43 +31,43 @@ _MAX_STORED_STREAK: Final = 32
 _COMPRESSION_LEVEL: Final = 1
 
 
-class Counts(Struct, array_like=True):
+class ProxyTotals(Struct, array_like=True):
     """The traffic that has arrived at one proxy during the whole search."""
 
     requests: int = 0
     marked: int = 0
     """The number of requests that carried a trial token."""
     rewritten: int = 0
-    other: int = 0
-    calls: int = 0
+    other_protocols: int = 0
+    grpc_calls: int = 0
 
 
-class _Endpoint(Struct, array_like=True):
+class _EndpointCheckpoint(Struct, array_like=True):
     name: str
     baseline: Baseline
-    routes: dict[str, list[Faults]]
-    cleared: list[tuple[Faults, int]]
-    proofs: list[tuple[Faults, Proof]]
+    routes: dict[str, list[FaultSet]]
+    abandoned_tests: list[tuple[FaultSet, int]]
+    evidence: list[tuple[FaultSet, SetEvidence]]
 
 
-class Memory(Struct, array_like=True):
+class SearchCheckpoint(Struct, array_like=True):
     """The decoded contents of `Findings.memory`."""
 
-    dealt: int = 0
+    trials_issued: int = 0
     """The number of trials that all leaders together have issued."""
-    unsure: float = 0.0
+    estimated_failures: float = 0.0
     """An estimate of the failures that faults may have caused in addition to the known ones."""
-    numbers: Numbers | None = None
-    schedule: Schedule | None = None
-    standings: list[Standing] = []
-    odd: list[Faults] = []
-    proxies: dict[str, Counts] = {}
-    endpoints: list[_Endpoint] = []
+    alpha_budget: AlphaBudget | None = None
+    global_fault_state: GlobalFaultState | None = None
+    tests: list[PairedTestState] = []
+    suspicious_sets: list[FaultSet] = []
+    proxies: dict[str, ProxyTotals] = {}
+    endpoints: list[_EndpointCheckpoint] = []
     injected: dict[int, tuple[int, int]] = {}
     """For each fault, the totals of `InjectionCounts.changed` and `InjectionCounts.answered`."""
 
 
-def written(checkpoint: Memory, endpoints: list[Endpoint], max_bytes: int) -> bytes:
+def encode_checkpoint(checkpoint: SearchCheckpoint, endpoints: list[EndpointState], max_bytes: int) -> bytes:
     """Encode a checkpoint together with as much of the endpoints' state as fits into `max_bytes`.
 
     The evidence with the fewest trials is dropped first, then whole endpoints. The tests in progress are always
@@ -75,53 +75,57 @@ def written(checkpoint: Memory, endpoints: list[Endpoint], max_bytes: int) -> by
     """
     trial_cutoff = 0
     while True:
-        stored = [_kept(endpoint, trial_cutoff) for endpoint in endpoints]
+        stored = [_checkpoint_endpoint(endpoint, trial_cutoff) for endpoint in endpoints]
         # `pack` cannot be used here, because it rejects integer keys.
         data = zlib.compress(encode(replace(checkpoint, endpoints=stored)), _COMPRESSION_LEVEL)
         if len(data) <= max_bytes or not endpoints:
             return data
         trial_cutoff = 4 * trial_cutoff + 8
-        if not any(endpoint.proofs for endpoint in stored):
+        if not any(endpoint.evidence for endpoint in stored):
             endpoints = endpoints[: len(endpoints) // 2]
 
 
-def _kept(endpoint: Endpoint, trial_cutoff: int) -> _Endpoint:
+def _checkpoint_endpoint(endpoint: EndpointState, trial_cutoff: int) -> _EndpointCheckpoint:
     """Return an endpoint's checkpoint, with the evidence of the sets that had more than `trial_cutoff` trials."""
     sets = [
-        (faults, _compact(evidence)) for faults, evidence in endpoint.proofs.items() if evidence.drawn > trial_cutoff
+        (faults, _compact(evidence)) for faults, evidence in endpoint.evidence.items() if evidence.issued > trial_cutoff
     ]
-    abandoned_tests = list(endpoint.suspects.cleared.items())
-    return _Endpoint(endpoint.name, endpoint.baseline, endpoint.routes.to, abandoned_tests, sets)
+    abandoned_tests = list(endpoint.triage.abandoned_tests.items())
+    return _EndpointCheckpoint(endpoint.name, endpoint.baseline, endpoint.call_graph.routes, abandoned_tests, sets)
 
 
-def _compact(evidence: Proof) -> Proof:
+def _compact(evidence: SetEvidence) -> SetEvidence:
     """Return evidence that compresses well: its e-value is rounded down to a power of two."""
-    e_value = 2.0 ** floor(log2(evidence.money))
-    return replace(evidence, money=e_value, streak=min(evidence.streak, _MAX_STORED_STREAK), out=0, out_alone=0)
+    e_value = 2.0 ** floor(log2(evidence.e_value))
+    return replace(
+        evidence, e_value=e_value, streak=min(evidence.streak, _MAX_STORED_STREAK), in_flight=0, solo_in_flight=0
+    )
 
 
-def read(findings: Findings, space: Field) -> tuple[Memory, list[Endpoint]]:
+def load_checkpoint(findings: Findings, space: SearchSpace) -> tuple[SearchCheckpoint, list[EndpointState]]:
     """Restore the previous leader's state, assuming the worst about the trials that it left unfinished."""
     try:
-        checkpoint = unpack(zlib.decompress(findings.memory), Memory) if findings.memory else Memory()
+        checkpoint = (
+            unpack(zlib.decompress(findings.memory), SearchCheckpoint) if findings.memory else SearchCheckpoint()
+        )
     except (ValueError, zlib.error):
         # Another release wrote the checkpoint, so only the weak spots are known.
-        checkpoint = Memory(numbers=Numbers(taken=_ASSUMED_TESTS_IF_UNREADABLE))
-    if checkpoint.numbers is not None:
-        checkpoint.numbers = Numbers(taken=checkpoint.numbers.taken + _UNLOGGED_TESTS)
-    for test in checkpoint.standings:
-        if not test.duel.won:
-            test.duel.interrupt()
-    if checkpoint.schedule is not None and checkpoint.schedule.trial is not None:
-        checkpoint.schedule.trial.money /= 2
+        checkpoint = SearchCheckpoint(alpha_budget=AlphaBudget(taken=_ASSUMED_TESTS_IF_UNREADABLE))
+    if checkpoint.alpha_budget is not None:
+        checkpoint.alpha_budget = AlphaBudget(taken=checkpoint.alpha_budget.taken + _UNLOGGED_TESTS)
+    for test in checkpoint.tests:
+        if not test.statistic.is_significant:
+            test.statistic.interrupt()
+    if checkpoint.global_fault_state is not None and checkpoint.global_fault_state.test is not None:
+        checkpoint.global_fault_state.test.e_value /= 2
     endpoints = []
     for stored in checkpoint.endpoints:
-        endpoint = Endpoint(stored.name, space, stored.baseline, stored.routes)
-        endpoint.suspects.cleared = dict(stored.cleared)
-        endpoint.proofs = dict(stored.proofs)
-        for evidence in endpoint.proofs.values():
-            evidence.bet(True, space.goal)
-        endpoint.plan()
+        endpoint = EndpointState(stored.name, space, stored.baseline, stored.routes)
+        endpoint.triage.abandoned_tests = dict(stored.abandoned_tests)
+        endpoint.evidence = dict(stored.evidence)
+        for evidence in endpoint.evidence.values():
+            evidence.observe(True, space.hold_threshold)
+        endpoint.update_sets()
         endpoints.append(endpoint)
     checkpoint.endpoints = []
     return checkpoint, endpoints

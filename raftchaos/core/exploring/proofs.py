@@ -11,14 +11,14 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos.core.judging.duel import FIRST_MONEY, GOOD, after_failure
-from raftchaos.model.weak_spots import Doubt
+from raftchaos.core.judging.duel import INITIAL_HOLD_E_VALUE, SUCCESS_FACTOR, e_value_after_failure
+from raftchaos.model.weak_spots import UndecidedReason
 
-SWEPT: Final = 8
+SCREENING_TRIALS: Final = 8
 """The number of successful trials after which a set is unlikely to be a weak spot."""
 _SOLO_SUCCESSES: Final = 3
 _SOLO_SUCCESSES_WITH_GLOBAL_FAULT: Final = 12
-_SOLO_TRIALS_BEGIN_AFTER: Final = 4 * SWEPT
+_SOLO_TRIALS_BEGIN_AFTER: Final = 4 * SCREENING_TRIALS
 """The number of touched requests before a set gets solo trials. Until then, full trials find weak spots sooner."""
 _EXPECTED_TOUCHES_TO_RULE_OUT: Final = 5
 """If a set should have touched this many requests by chance and has touched none, it is assumed that it never will."""
@@ -38,110 +38,112 @@ _CACHE_ALLOWANCE: Final = 4
 """The factor on the limits for issued trials if few requests reach the set's proxies, as behind a cache."""
 
 
-class Proof(Struct, array_like=True, gc=False):
+class SetEvidence(Struct, array_like=True, gc=False):
     """The counts of the coverage trials that included a set, and the state of its hold test."""
 
-    drawn: int = 0
+    issued: int = 0
     """The number of evaluated trials that included the set, whether it touched their requests or not."""
     touched: int = 0
     failed: int = 0
-    odd: int = 0
+    suspicious: int = 0
     """The number of suspicious responses."""
     streak: int = 0
     """The number of consecutive successes."""
-    money: float = FIRST_MONEY
-    falls: int = 0
-    won: bool = False
-    alone: int = 0
+    e_value: float = INITIAL_HOLD_E_VALUE
+    observed_failures: int = 0
+    is_significant: bool = False
+    solo_successes: int = 0
     """The number of successful requests that this set touched and no other fault did."""
-    missed: int = 0
+    solo_misses: int = 0
     """The number of trials with exactly this set that failed, or that it did not touch."""
-    out: int = 0
+    in_flight: int = 0
     """The number of unclosed trials that include the set."""
-    out_alone: int = 0
-    usual: float = 0.0
+    solo_in_flight: int = 0
+    expected_suspicious: float = 0.0
     """The number of suspicious responses that would be expected without faults."""
-    reach: float = 1.0
+    reach_probability: float = 1.0
     """The probability that a request reaches all of the set's proxies, assuming that they are independent. It is below
     1 only if few requests reach one of them whatever their faults are, as behind a cache.
     """
-    unseen: bool = False
+    has_global_fault: bool = False
     """Whether the set includes a global fault. It cannot be observed whether other faults keep a request from that one.
     """
 
-    def bet(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
+    def observe(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
         """Update the hold test with a request that the set touched.
 
         Requests must be observed in the order in which their trials were issued. In order of completion, slow failures
         would be counted too late.
         """
-        if self.won:
+        if self.is_significant:
             return
         if failed:
-            self.falls += 1
-            self.money = after_failure(self.money, self.falls, baseline_rate)
+            self.observed_failures += 1
+            self.e_value = e_value_after_failure(self.e_value, self.observed_failures, baseline_rate)
         else:
-            self.money *= GOOD
-            self.won = self.money >= threshold
+            self.e_value *= SUCCESS_FACTOR
+            self.is_significant = self.e_value >= threshold
 
     @property
-    def _lacking(self) -> int:
-        required = _SOLO_SUCCESSES_WITH_GLOBAL_FAULT if self.unseen else _SOLO_SUCCESSES
-        return required - self.alone
+    def _missing_solo_successes(self) -> int:
+        required = _SOLO_SUCCESSES_WITH_GLOBAL_FAULT if self.has_global_fault else _SOLO_SUCCESSES
+        return required - self.solo_successes
 
     @property
-    def held(self) -> bool:
+    def holds(self) -> bool:
         """Whether the hold test is significant, and the set has passed enough solo trials."""
-        return self.won and self._lacking <= 0
+        return self.is_significant and self._missing_solo_successes <= 0
 
     @property
-    def wanted_alone(self) -> bool:
+    def needs_solo_trial(self) -> bool:
         """Whether the set's next trial should have no other faults."""
-        return self.touched >= _SOLO_TRIALS_BEGIN_AFTER and self.out_alone < self._lacking
+        return self.touched >= _SOLO_TRIALS_BEGIN_AFTER and self.solo_in_flight < self._missing_solo_successes
 
     @property
-    def apart(self) -> bool:
+    def is_unreachable(self) -> bool:
         """Whether the set hardly touches a request without help from another fault. Valid once trials have stopped."""
         if not self.touched:
-            return self.drawn * self.reach >= _EXPECTED_TOUCHES_TO_RULE_OUT
-        return self.won and not self.failed and self.odd <= 2 * self.usual
+            return self.issued * self.reach_probability >= _EXPECTED_TOUCHES_TO_RULE_OUT
+        return self.is_significant and not self.failed and self.suspicious <= 2 * self.expected_suspicious
 
     @property
     def examined(self) -> float:
         """The number of trials that the set has had, in which a trial that it did not touch counts as a third."""
-        return self.touched + self.out + (self.drawn - self.touched) / 3
+        return self.touched + self.in_flight + (self.issued - self.touched) / 3
 
     @property
-    def ready(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether another trial may include the set.
 
         As in TCP's slow start, the number of trials in flight doubles with each round trip. A weak spot therefore fails
         about once before it is suspected, however fast requests arrive.
         """
-        return self.out <= self.touched - self.failed + (self.drawn - self.touched) // 2
+        return self.in_flight <= self.touched - self.failed + (self.issued - self.touched) // 2
 
-    def doubt(self, noisy: bool) -> Doubt:
-        """Return why more trials of the set are not worthwhile, or `Doubt.NONE` if they are.
+    def reason_to_stop(self, noisy: bool) -> UndecidedReason:
+        """Return why more trials of the set are not worthwhile, or `UndecidedReason.NONE` if they are.
 
         Args:
             noisy: Whether too many of the endpoint's requests fail without any fault.
         """
-        allowance = _CACHE_ALLOWANCE if self.reach < 1 else 1
-        if self.won:
-            max_solo_misses = allowance * _MAX_SOLO_MISSES_PER_SUCCESS * (1 + self.alone)
-            return Doubt.RARE if self.missed > max_solo_misses else Doubt.NONE
+        allowance = _CACHE_ALLOWANCE if self.reach_probability < 1 else 1
+        if self.is_significant:
+            max_solo_misses = allowance * _MAX_SOLO_MISSES_PER_SUCCESS * (1 + self.solo_successes)
+            return UndecidedReason.RARE if self.solo_misses > max_solo_misses else UndecidedReason.NONE
 
-        failures = self.failed + max(0.0, self.odd - self.usual)
-        fails_too_often = failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched and self.money < 1
-        extra_touched = min(_MAX_EXTRA_TOUCHED, _EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS * self.usual)
+        failures = self.failed + max(0.0, self.suspicious - self.expected_suspicious)
+        fails_too_often = (
+            failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched and self.e_value < 1
+        )
+        extra_touched = min(_MAX_EXTRA_TOUCHED, _EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS * self.expected_suspicious)
         max_touched = _MAX_TOUCHED_IF_NOISY if noisy else _MAX_TOUCHED + extra_touched
         if self.touched >= max_touched or fails_too_often:
-            return Doubt.ERROR_TEXT if self.odd > self.failed else Doubt.FAILS_SOMETIMES
+            return UndecidedReason.ERROR_TEXT if self.suspicious > self.failed else UndecidedReason.FAILS_SOMETIMES
 
         # A set that has touched nothing continues until chance is ruled out, if that is possible within the limit.
-        expected_touches = self.drawn * self.reach
-        attainable_touches = allowance * _MAX_ISSUED * self.reach
+        expected_touches = self.issued * self.reach_probability
+        attainable_touches = allowance * _MAX_ISSUED * self.reach_probability
         if not self.touched and expected_touches < _EXPECTED_TOUCHES_TO_RULE_OUT <= attainable_touches:
-            return Doubt.NONE
+            return UndecidedReason.NONE
         max_issued = allowance * min(_MAX_ISSUED, _MAX_ISSUED_WITHOUT_TOUCH + _MAX_ISSUED_PER_TOUCH * self.touched)
-        return Doubt.RARE if self.drawn > max_issued else Doubt.NONE
+        return UndecidedReason.RARE if self.issued > max_issued else UndecidedReason.NONE

@@ -8,34 +8,36 @@ from typing import Final
 
 from raftchaos import limits
 
-SILENT: Final = 0.05
+MIN_PARTICIPANT_RATE: Final = 0.05
 """The search does not wait for an endpoint with fewer participants per second than this."""
-_MEMORY_MS: Final = 8_000
-_REPORT_SECONDS: Final = 0.25
-_MOST_PER_SECOND: Final = 300
+_DECAY_TIME_MS: Final = 8_000
+_REPORT_INTERVAL_SECONDS: Final = 0.25
+_MAX_PARTICIPANTS_PER_SECOND: Final = 300
 """The limit for all endpoints together. More participants would load the leader and save little time."""
 
 
-class Rate:
+class DecayingRate:
     """An exponentially weighted event rate, corrected for the short history after its creation."""
 
     def __init__(self, now_ms: float) -> None:
-        self._since_ms = now_ms - 1000 * _REPORT_SECONDS
-        self._at_ms = now_ms
+        self._started_ms = now_ms - 1000 * _REPORT_INTERVAL_SECONDS
+        self._updated_ms = now_ms
         self._count = 0.0
 
     def add(self, now_ms: float, count: int) -> None:
         """Record the number of events since the previous call."""
-        self._count = self._count * exp((self._at_ms - now_ms) / _MEMORY_MS) + count
-        self._at_ms = now_ms
+        self._count = self._count * exp((self._updated_ms - now_ms) / _DECAY_TIME_MS) + count
+        self._updated_ms = now_ms
 
     def per_second(self, now_ms: float) -> float:
         """Return the current rate, which decays toward 0 while no events are added."""
-        count = self._count * exp((self._at_ms - now_ms) / _MEMORY_MS)
-        return 1000 * count / (_MEMORY_MS * (1 - exp((self._since_ms - now_ms) / _MEMORY_MS)))
+        count = self._count * exp((self._updated_ms - now_ms) / _DECAY_TIME_MS)
+        return 1000 * count / (_DECAY_TIME_MS * (1 - exp((self._started_ms - now_ms) / _DECAY_TIME_MS)))
 
 
-def shares(rates: Mapping[str, float], weights: Mapping[str, float], customers_share: float) -> dict[str, float]:
+def allocate_shares(
+    rates: Mapping[str, float], weights: Mapping[str, float], customers_share: float
+) -> dict[str, float]:
     """Return the share of each endpoint's requests that takes part, by weighted max-min fairness.
 
     Each endpoint gets participants in proportion to its weight, as far as its traffic allows.
@@ -45,8 +47,8 @@ def shares(rates: Mapping[str, float], weights: Mapping[str, float], customers_s
         weights: The weight of each endpoint, greater than 0.
         customers_share: The share of all requests that may take part.
     """
-    unallocated = min(_MOST_PER_SECOND, customers_share * sum(rates.values()))
-    max_share = max(limits.EXPLORE_ENDPOINT_SHARE, customers_share)
+    unallocated = min(_MAX_PARTICIPANTS_PER_SECOND, customers_share * sum(rates.values()))
+    max_share = max(limits.MAX_ENDPOINT_SHARE, customers_share)
     allocation = {}
     names = sorted(rates, key=lambda name: rates[name] / weights[name])
     for index, name in enumerate(names):
@@ -58,10 +60,10 @@ def shares(rates: Mapping[str, float], weights: Mapping[str, float], customers_s
     return allocation
 
 
-def hand_size(participants_per_second: float) -> int:
+def trials_per_assignment(participants_per_second: float) -> int:
     """Return a number of trials that usually lasts until the next assignment.
 
     This is about the 90th percentile of a Poisson distribution: its mean plus 1.3 standard deviations.
     """
-    expected = participants_per_second * _REPORT_SECONDS
+    expected = participants_per_second * _REPORT_INTERVAL_SECONDS
     return ceil(expected + 1.3 * sqrt(expected) + 0.2)

@@ -17,7 +17,7 @@ from raftchaos.core import reasons
 from raftchaos.core.exploring import one_by_one
 from raftchaos.core.judging.verdict import Conclusion, aborted_for_steady_state, conclude, first_assertion
 from raftchaos.core.progress import Progress
-from raftchaos.model.judged import Judged
+from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
@@ -58,34 +58,45 @@ from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.weak_spots import (
-    Cell,
-    Doubt,
-    Ending,
     Exploration,
-    Faults,
+    ExplorationEndReason,
+    ExplorationRecord,
+    FaultSet,
+    FaultSetResult,
+    FaultSetState,
     Findings,
-    Passing,
-    Searched,
-    State,
-    to_settle,
+    HeaderPropagation,
+    UndecidedReason,
+    fault_sets_to_settle,
 )
 
-_NAMED: Final = 3
+_MAX_NAMES: Final = 3
 """The number of proxies, endpoints or faults that a reason lists by name."""
-_AFTER_A_TURN: Final = 30_000
+_GLOBAL_FAULT_AFTEREFFECT_MS: Final = 30_000
 """The time after its end in which a global fault may still explain a breach of the steady state."""
-_UNSEARCHED: Final = 0.2
+_MAX_UNSEARCHED_SHARE: Final = 0.2
 """The share of requests to unsearched endpoints at which the results say too little about the service."""
-_SILENT: Final = ("", reasons.BROKE, reasons.NOT_WANTED)
+_UNINFORMATIVE_RUN_REASONS: Final = ("", reasons.STAGE_BROKE_SERVICE, reasons.CONDITION_FALSE)
 """The reasons of runs that do not explain why a set is undecided."""
-_HEADER_PROBLEMS: Final = (Passing.DROPPED, Passing.REWRITTEN, Passing.SOMETIMES, Passing.NOT_HTTP, Passing.UNUSED)
+_HEADER_PROBLEMS: Final = (
+    HeaderPropagation.DROPPED,
+    HeaderPropagation.REWRITTEN,
+    HeaderPropagation.SOMETIMES,
+    HeaderPropagation.NOT_HTTP,
+    HeaderPropagation.UNUSED,
+)
 """The ways in which the trial header can fail to reach a proxy, in the order in which they are reported."""
-_CUT_SHORT: Final = (Ending.NONE, Ending.BUDGET, Ending.FULL)
-_DOUBTS: Final = (Doubt.NO_EFFECT, Doubt.ERROR_TEXT, Doubt.FAILS_SOMETIMES, Doubt.RARE)
+_PREMATURE_ENDINGS: Final = (ExplorationEndReason.NONE, ExplorationEndReason.BUDGET, ExplorationEndReason.FULL)
+_UNDECIDED_CAUSES: Final = (
+    UndecidedReason.NO_EFFECT,
+    UndecidedReason.ERROR_TEXT,
+    UndecidedReason.FAILS_SOMETIMES,
+    UndecidedReason.RARE,
+)
 """The causes of an undecided set, in the order in which a user should address them."""
 
 
-def conclude_search(progress: Progress, evaluation: Judged) -> Conclusion:
+def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
     """Return the conclusion of a search whose runs have all ended, and whose steady state has been evaluated."""
     task = progress.task
     exploration = task.orchestration.explore
@@ -110,21 +121,26 @@ def conclude_search(progress: Progress, evaluation: Judged) -> Conclusion:
         )
     if task.final is not None:
         return ordinary_conclusion
-    return Conclusion(status, *_without_weak_spots(progress, exploration, evaluation))
+    return Conclusion(status, *_verdict_without_weak_spots(progress, exploration, evaluation))
 
 
 def _explain_breach(progress: Progress, exploration: Exploration, breach: Explanation) -> Explanation:
     """Explain that the steady state broke during a search. That always has the category `steadyState`."""
     inner_category = None if breach.category is ReasonCategory.STEADY_STATE else breach.category
-    if exploration.one_by_one:
+    if exploration.is_sequential:
         if inner_category is None:
             return breach
-        return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nested(breach)))
+        return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nestable_reasons(breach)))
     search_state = progress.task.searched
     global_fault = ""
-    if search_state.last_turn is not None and not 0 < search_state.turn_ended_ms < progress.off_ms - _AFTER_A_TURN:
+    if (
+        search_state.last_turn is not None
+        and not 0 < search_state.turn_ended_ms < progress.last_ended_ms - _GLOBAL_FAULT_AFTEREFFECT_MS
+    ):
         global_fault = str(exploration.candidates[search_state.last_turn])
-    reason = BystandersSuffered(inner_category, _nested(breach), global_fault, bool(search_state.turn_ended_ms))
+    reason = BystandersSuffered(
+        inner_category, _nestable_reasons(breach), global_fault, bool(search_state.turn_ended_ms)
+    )
     return Explanation.of(ReasonCategory.STEADY_STATE, reason)
 
 
@@ -133,20 +149,24 @@ def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | 
     task = progress.task
     if task.final is not None:
         status_says_all = task.explanation.reasons in ((), (CancelRequested(),))
-        return None if status_says_all else SearchEndedEarly(task.explanation.category, _nested(task.explanation))
-    if exploration.one_by_one:
+        return (
+            None
+            if status_says_all
+            else SearchEndedEarly(task.explanation.category, _nestable_reasons(task.explanation))
+        )
+    if exploration.is_sequential:
         return None
-    gaps = tuple(_unsettled(progress, exploration, to_settle(exploration, task.searched.findings)))
+    gaps = tuple(_undecided_set_gaps(progress, exploration, fault_sets_to_settle(exploration, task.searched.findings)))
     return MoreWeakSpotsPossible(gaps) if gaps else None
 
 
-def _nested(explanation: Explanation) -> tuple[ExperimentReason, ...]:
+def _nestable_reasons(explanation: Explanation) -> tuple[ExperimentReason, ...]:
     """Return the reasons of an early end in the type that a search reason can hold. None of them is a search reason."""
     return tuple(reason for reason in explanation.reasons if isinstance(reason, ExperimentReason))
 
 
-def _without_weak_spots(
-    progress: Progress, exploration: Exploration, evaluation: Judged
+def _verdict_without_weak_spots(
+    progress: Progress, exploration: Exploration, evaluation: Evaluation
 ) -> tuple[Verdict, Explanation]:
     search_state = progress.task.searched
     findings = search_state.findings
@@ -154,23 +174,23 @@ def _without_weak_spots(
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated)
     if search_state.over == reasons.DEFECT:
         return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
-    if exploration.one_by_one:
-        return _of_all_sets(progress, exploration, evaluation)
+    if exploration.is_sequential:
+        return _verdict_of_sequential_search(progress, exploration, evaluation)
     if not findings.requests and exploration.entry in search_state.absent:
         return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
     if not findings.requests:
         return Verdict.INCONCLUSIVE, Explanation.of(None, EntryIdle(exploration.entry))
     if exploration.look_only:
         survey = TrafficSurveyed(findings.requests, findings.seconds)
-        return Verdict.OBSERVED, Explanation.of(None, survey, *_not_reached(exploration, search_state))
+        return Verdict.OBSERVED, Explanation.of(None, survey, *_unreached_proxy_gaps(exploration, search_state))
 
-    cells = to_settle(exploration, findings)
-    gaps = (*_not_reached(exploration, search_state), *_unsettled(progress, exploration, cells))
-    unsearched = tuple(findings.unsearched[:_NAMED])
+    cells = fault_sets_to_settle(exploration, findings)
+    gaps = (*_unreached_proxy_gaps(exploration, search_state), *_undecided_set_gaps(progress, exploration, cells))
+    unsearched = tuple(findings.unsearched[:_MAX_NAMES])
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), gaps)
     if gaps:
         return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
-    if findings.unsearched_share >= _UNSEARCHED:
+    if findings.unsearched_share >= _MAX_UNSEARCHED_SHARE:
         rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched)
         return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
     # Missing samples alone do not count here: the more requests take part, the fewer are left for the probes.
@@ -179,20 +199,24 @@ def _without_weak_spots(
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
 
-    unreached_sets = [cell.faults for cell in cells if cell.state is not State.HELD]
+    unreached_sets = [cell.faults for cell in cells if cell.state is not FaultSetState.HELD]
     return Verdict.PASSED, Explanation.of(
         None,
-        _all_held(no_weak_spot, len(cells), _unit(exploration, cells), unreached_sets),
+        _summarize_held_sets(no_weak_spot, len(cells), _set_unit(exploration, cells), unreached_sets),
         _cost(findings),
         EndpointsLeftOut(unsearched) if unsearched else None,
-        NotTriedTogether(NameSample.of(exploration.never_at_once, _NAMED)) if exploration.never_at_once else None,
+        NotTriedTogether(NameSample.of(exploration.mutually_exclusive_proxies, _MAX_NAMES))
+        if exploration.mutually_exclusive_proxies
+        else None,
     )
 
 
-def _of_all_sets(progress: Progress, exploration: Exploration, evaluation: Judged) -> tuple[Verdict, Explanation]:
+def _verdict_of_sequential_search(
+    progress: Progress, exploration: Exploration, evaluation: Evaluation
+) -> tuple[Verdict, Explanation]:
     """Return the verdict of a search that ran its sets as steps, and in which no set broke the service."""
     findings = progress.task.searched.findings
-    sets = list(one_by_one.states(progress))
+    sets = list(one_by_one.set_states(progress))
     gap = _gap_in_sets(progress, exploration, evaluation, sets)
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), (gap,) if gap else ())
     if gap:
@@ -201,29 +225,36 @@ def _of_all_sets(progress: Progress, exploration: Exploration, evaluation: Judge
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
-    unreached_sets = [faults for _, faults, state in sets if state is not State.HELD]
+    unreached_sets = [faults for _, faults, state in sets if state is not FaultSetState.HELD]
     return Verdict.PASSED, Explanation.of(
-        None, _all_held(no_weak_spot, len(sets), "sets", unreached_sets), _cost(findings)
+        None, _summarize_held_sets(no_weak_spot, len(sets), "sets", unreached_sets), _cost(findings)
     )
 
 
 def _gap_in_sets(
-    progress: Progress, exploration: Exploration, evaluation: Judged, sets: list[tuple[int, Faults, State]]
+    progress: Progress,
+    exploration: Exploration,
+    evaluation: Evaluation,
+    sets: list[tuple[int, FaultSet, FaultSetState]],
 ) -> SearchGap | None:
     """Return what is missing from a search that ran its sets as steps. Each set comes with its step and its state."""
-    undecided = [(step, faults) for step, faults, state in sets if state in (State.OPEN, State.UNDECIDED)]
+    undecided = [
+        (step, faults) for step, faults, state in sets if state in (FaultSetState.OPEN, FaultSetState.UNDECIDED)
+    ]
     if undecided:
         step, faults = undecided[0]
-        obstacle = _why_undecided(progress, step, evaluation)
+        obstacle = _obstacle_of_step(progress, step, evaluation)
         return SetsUndecided(len(undecided), len(sets), "sets", _fault_names(exploration, faults), obstacle)
-    exercised = {fault for _, faults, state in sets if state is State.HELD for fault in faults}
+    exercised = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
     idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
     if idle_faults:
-        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle_faults)), _NAMED))
+        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle_faults)), _MAX_NAMES))
     return None
 
 
-def _all_held(no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreached_sets: list[Faults]) -> AllSetsHeld:
+def _summarize_held_sets(
+    no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreached_sets: list[FaultSet]
+) -> AllSetsHeld:
     """Summarize a search in which all sets held, except the `unreached_sets`, which no request encountered."""
     single_faults = sum(len(faults) == 1 for faults in unreached_sets)
     return AllSetsHeld(
@@ -237,23 +268,25 @@ def _all_held(no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreache
     )
 
 
-def _why_undecided(progress: Progress, step: int, evaluation: Judged) -> SearchObstacle | SteadyStateReason:
+def _obstacle_of_step(progress: Progress, step: int, evaluation: Evaluation) -> SearchObstacle | SteadyStateReason:
     """Return why the set that ran as this step has no result."""
-    if progress.task.searched.over == reasons.SPENT:
+    if progress.task.searched.over == reasons.FAILURE_BUDGET_SPENT:
         return FailureBudgetSpent()
     if progress.task.searched.over:
         return SearchOutOfTime(samples_customers=False)
     if evaluation.unknown:
         return evaluation.unknown
     for run in progress.runs:
-        if run.id.step == step and run.reason not in _SILENT:
+        if run.id.step == step and run.reason not in _UNINFORMATIVE_RUN_REASONS:
             return SetRunEnded(run.reason)
     return BrokenSetHadIdleFault()
 
 
 def _new_weak_spots(exploration: Exploration, findings: Findings) -> WeakSpotsFound | None:
     """Summarize the weak spots that the experiment does not list as known, or return None if there are none."""
-    spots = [spot.faults for spot in findings.weak_spots if not _contains(spot.faults, set(exploration.known))]
+    spots = [
+        spot.faults for spot in findings.weak_spots if not _contains_known_set(spot.faults, set(exploration.known))
+    ]
     if not spots:
         return None
     return WeakSpotsFound(len(spots), findings.seconds, _fault_names(exploration, min(spots, key=len)))
@@ -263,83 +296,94 @@ def _cost(findings: Findings) -> SearchCost:
     return SearchCost(findings.participants, findings.failed)
 
 
-def _not_reached(exploration: Exploration, search_state: Searched) -> Iterator[SearchGap]:
+def _unreached_proxy_gaps(exploration: Exploration, search_state: ExplorationRecord) -> Iterator[SearchGap]:
     """Yield a gap for each way in which the trial header failed to reach some proxies."""
-    problem_by_proxy = _passing(exploration, search_state)
+    problem_by_proxy = _header_problems(exploration, search_state)
     for problem in _HEADER_PROBLEMS:
         if proxies := [proxy for proxy, passing in problem_by_proxy.items() if passing is problem]:
             yield ProxiesNotReached(
-                NameSample.of(proxies, _NAMED),
+                NameSample.of(proxies, _MAX_NAMES),
                 problem,
                 exploration.header,
                 exploration.entry,
-                search_state.findings.arrives_nowhere,
+                search_state.findings.header_reaches_no_proxy,
             )
 
 
-def _passing(exploration: Exploration, search_state: Searched) -> dict[str, Passing]:
+def _header_problems(exploration: Exploration, search_state: ExplorationRecord) -> dict[str, HeaderPropagation]:
     """Return the known problem of each proxy at which requests cannot reliably get their assigned faults."""
     passing_by_proxy = {reach.proxy: reach.passing for reach in search_state.findings.reach}
     if not passing_by_proxy:
         return {}
     problems = {}
     for index, candidate in enumerate(exploration.candidates):
-        passing = passing_by_proxy.get(candidate.proxy, Passing.UNUSED)
+        passing = passing_by_proxy.get(candidate.proxy, HeaderPropagation.UNUSED)
         # A global fault needs only traffic, not the header.
-        is_reachable = passing is not Passing.UNUSED if candidate.everybody else passing is Passing.ARRIVES
-        is_unobserved = passing is Passing.UNUSED and candidate.proxy in search_state.absent
+        is_reachable = (
+            passing is not HeaderPropagation.UNUSED if candidate.everybody else passing is HeaderPropagation.ARRIVES
+        )
+        is_unobserved = passing is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent
         if not (is_reachable or is_unobserved or (index,) in exploration.known):
             problems[candidate.proxy] = passing
     return problems
 
 
-def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[SearchGap]:
+def _undecided_set_gaps(
+    progress: Progress, exploration: Exploration, cells: list[FaultSetResult]
+) -> Iterator[SearchGap]:
     """Yield the gap for the sets without a result, except those that `_unreached_proxy_gaps` already explains."""
     search_state = progress.task.searched
     findings = search_state.findings
-    unreached = _passing(exploration, search_state)
+    unreached = _header_problems(exploration, search_state)
 
-    def is_undecided(cell: Cell) -> bool:
-        proxies = _proxies(exploration, cell.faults)
-        if cell.state in (State.HELD, State.BROKEN) or not proxies.isdisjoint(unreached):
+    def is_undecided(cell: FaultSetResult) -> bool:
+        proxies = _proxies_of(exploration, cell.faults)
+        if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached):
             return False
         # Proxies only appear never to be used together if one of them was absent from the search.
-        return cell.state is not State.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent)
+        return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent)
 
     undecided = [cell for cell in cells if is_undecided(cell)]
     if undecided:
-        example_cell, obstacle = _why(progress, exploration, undecided)
+        example_cell, obstacle = _main_obstacle(progress, exploration, undecided)
         example = _fault_names(exploration, example_cell.faults)
-        yield SetsUndecided(len(undecided), len(cells), _unit(exploration, cells), example, obstacle)
-    elif findings.ending in _CUT_SHORT and (findings.ending or exploration.at_once > 2):
-        yield SearchUnfinished(_lost_entry(progress) or _ended_by_time(findings))
-    elif not unreached and cells and all(cell.state is State.NEVER_TOGETHER for cell in cells):
+        yield SetsUndecided(len(undecided), len(cells), _set_unit(exploration, cells), example, obstacle)
+    elif findings.ending in _PREMATURE_ENDINGS and (findings.ending or exploration.at_once > 2):
+        yield SearchUnfinished(_lost_entry(progress) or _exhausted_limit(findings))
+    elif not unreached and cells and all(cell.state is FaultSetState.NEVER_TOGETHER for cell in cells):
         yield NoFaultReachedRequests()
 
 
-def _why(progress: Progress, exploration: Exploration, undecided: list[Cell]) -> tuple[Cell, SearchObstacle]:
+def _main_obstacle(
+    progress: Progress, exploration: Exploration, undecided: list[FaultSetResult]
+) -> tuple[FaultSetResult, SearchObstacle]:
     """Return the obstacle that the user should address first, with one of the undecided sets as an example."""
     search_state = progress.task.searched
     if entry_lost := _lost_entry(progress):
         return undecided[0], entry_lost
     for cell in undecided:
-        if absent_proxies := sorted(_proxies(exploration, cell.faults) & {*search_state.absent}):
+        if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent}):
             return cell, ProxyLeftSearch(absent_proxies[0])
-    cause = next((cause for cause in _DOUBTS if any(cell.doubt is cause for cell in undecided)), Doubt.RARE)
+    cause = next(
+        (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided)), UndecidedReason.RARE
+    )
     example = next((cell for cell in undecided if cell.doubt is cause), undecided[0])
-    cut_short = cause in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and search_state.findings.ending in _CUT_SHORT
-    return example, _ended_by_time(search_state.findings) if cut_short else SetInDoubt(cause)
+    cut_short = (
+        cause in (UndecidedReason.RARE, UndecidedReason.FAILS_SOMETIMES)
+        and search_state.findings.ending in _PREMATURE_ENDINGS
+    )
+    return example, _exhausted_limit(search_state.findings) if cut_short else SetInDoubt(cause)
 
 
-def _proxies(exploration: Exploration, faults: Faults) -> set[str]:
+def _proxies_of(exploration: Exploration, faults: FaultSet) -> set[str]:
     return {exploration.candidates[index].proxy for index in faults}
 
 
-def _ended_by_time(findings: Findings) -> SearchObstacle:
+def _exhausted_limit(findings: Findings) -> SearchObstacle:
     """Return the limit that ended a search: the space for findings, the failure budget, or the deadline."""
-    if findings.ending is Ending.FULL:
+    if findings.ending is ExplorationEndReason.FULL:
         return FindingsFull()
-    if findings.ending is Ending.BUDGET:
+    if findings.ending is ExplorationEndReason.BUDGET:
         return FailureBudgetSpent(findings.failed)
     return SearchOutOfTime(findings.remaining_seconds or 0)
 
@@ -355,14 +399,14 @@ def _lost_entry(progress: Progress) -> EntryLost | None:
     return EntryLost(last_run.node, last_run.reason or str(last_run.status))
 
 
-def _contains(faults: Faults, known: set[Faults]) -> bool:
+def _contains_known_set(faults: FaultSet, known: set[FaultSet]) -> bool:
     return any(subset in known for size in range(1, len(faults) + 1) for subset in combinations(faults, size))
 
 
-def _fault_names(exploration: Exploration, faults: Faults) -> tuple[str, ...]:
+def _fault_names(exploration: Exploration, faults: FaultSet) -> tuple[str, ...]:
     return tuple(str(exploration.candidates[index]) for index in faults)
 
 
-def _unit(exploration: Exploration, cells: list[Cell]) -> SetUnit:
+def _set_unit(exploration: Exploration, cells: list[FaultSetResult]) -> SetUnit:
     has_pairs = exploration.at_once > 1 and any(len(cell.faults) > 1 for cell in cells)
     return "faultsAndPairs" if has_pairs else "faults"

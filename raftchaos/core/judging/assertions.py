@@ -12,16 +12,16 @@ from bisect import bisect_right
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from raftchaos.core.judging.arrivals import Active, Arrivals, Found
-from raftchaos.core.judging.ledger import LedgerWatch
-from raftchaos.core.judging.promises import Standing
+from raftchaos.core.judging.arrivals import AssertionFinding, FaultPeriod, RequestRateSeries
+from raftchaos.core.judging.ledger import WriteAuditEvaluator
+from raftchaos.core.judging.promises import SloStatus
 from raftchaos.core.judging.readings import (
     AssertionSource,
+    ProbeSample,
     ProbeSource,
-    Reading,
-    Sent,
+    TaskSample,
 )
-from raftchaos.model.judged import Asserted, ProbeSeen
+from raftchaos.model.judged import StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.reasons.assertions import (
     AlarmBeforeFaults,
     AnomaliesNotReported,
@@ -37,11 +37,11 @@ from raftchaos.model.reasons.assertions import (
     RecoveryTimeUnknown,
     UnexplainedAnomalies,
 )
-from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedOrchestration
+from raftchaos.model.resolved import AssertionKind, ResolvedAssertion, ResolvedOrchestration
 
-_CHANGES: Final = 10_000
+_MAX_TRANSITIONS: Final = 10_000
 """The number of state changes that are kept for one probe on one node. Later changes are ignored."""
-_ANALYSED: Final = 80_000
+_ANALYST_TIMEOUT_MS: Final = 80_000
 """The longest wait for the analysts to examine the last minute under faults."""
 
 _GOOD = "good"
@@ -49,70 +49,74 @@ _BAD = "bad"
 _UNKNOWN = "unknown"
 
 
-class AssertionWatch:
+class AssertionEvaluator:
     """Collects the samples for the assertions of one task, and evaluates them."""
 
     def __init__(self, orchestration: ResolvedOrchestration) -> None:
-        self._wanted = orchestration.assertions
+        self._assertions = orchestration.assertions
         probe_indexes = {probe.name: index for index, probe in enumerate(orchestration.steady_state)}
-        self._answers = {
-            probe_indexes[assertion.of]: _Answers() for assertion in self._wanted if assertion.claim is Claim.DETECTS
+        self._transitions = {
+            probe_indexes[assertion.of]: _ProbeTransitions()
+            for assertion in self._assertions
+            if assertion.claim is AssertionKind.DETECTS
         }
-        self._places = probe_indexes
-        self._arrivals = {
-            index: Arrivals(assertion.of)
-            for index, assertion in enumerate(self._wanted)
-            if assertion.claim in (Claim.AMPLIFICATION, Claim.BREAKER)
+        self._probe_indexes = probe_indexes
+        self._request_rates = {
+            index: RequestRateSeries(assertion.of)
+            for index, assertion in enumerate(self._assertions)
+            if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
         }
-        self._ledgers = {
-            index: LedgerWatch(orchestration, assertion.of)
-            for index, assertion in enumerate(self._wanted)
-            if assertion.claim is Claim.LEDGER
+        self._write_audits = {
+            index: WriteAuditEvaluator(orchestration, assertion.of)
+            for index, assertion in enumerate(self._assertions)
+            if assertion.claim is AssertionKind.LEDGER
         }
-        self._analysed: dict[str, Reading] = {}  # The latest sample of each node.
-        self._began_ms = 0  # The start of the wait for the baseline.
+        self._analyst_samples: dict[str, ProbeSample] = {}  # The latest sample of each node.
+        self._waiting_since_ms = 0  # The start of the wait for the baseline.
 
-    def hear(self, node: str, task_sample: Sent) -> None:
+    def on_sample(self, node: str, task_sample: TaskSample) -> None:
         """Record a sample that a node took for this task."""
         match task_sample.source:
-            case ProbeSource(index) if index in self._answers:
-                self._answers[index].hear(node, task_sample.reading)
-            case AssertionSource(index) if index in self._arrivals:
-                self._arrivals[index].hear(task_sample.reading)
-            case AssertionSource(index) if index in self._ledgers and task_sample.reading.tally is not None:
-                self._ledgers[index].hear(node, task_sample.reading.at_ms, task_sample.reading.tally)
-            case AssertionSource(index) if index < len(self._wanted):
-                self._analysed[node] = task_sample.reading
+            case ProbeSource(index) if index in self._transitions:
+                self._transitions[index].on_sample(node, task_sample.sample)
+            case AssertionSource(index) if index in self._request_rates:
+                self._request_rates[index].on_sample(task_sample.sample)
+            case AssertionSource(index) if index in self._write_audits and task_sample.sample.write_audit is not None:
+                self._write_audits[index].on_status(node, task_sample.sample.at_ms, task_sample.sample.write_audit)
+            case AssertionSource(index) if index < len(self._assertions):
+                self._analyst_samples[node] = task_sample.sample
 
-    def rest(self, now_ms: int) -> None:
+    def on_pause(self, now_ms: int) -> None:
         """Restart the wait for the baseline, because no requests are expected while the task is paused."""
-        self._began_ms = now_ms
+        self._waiting_since_ms = now_ms
 
-    def before(self, now_ms: int) -> list[Standing]:
+    def baseline_statuses(self, now_ms: int) -> list[SloStatus]:
         """Return whether each observed proxy and each write audit is ready for the first fault."""
-        self._began_ms = self._began_ms or now_ms
-        statuses = [rates.standing(now_ms, self._began_ms) for rates in self._arrivals.values()]
-        for audit in self._ledgers.values():
-            reason, timed_out = audit.unready(now_ms)
+        self._waiting_since_ms = self._waiting_since_ms or now_ms
+        statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
+        for audit in self._write_audits.values():
+            reason, timed_out = audit.not_ready_reason(now_ms)
             if reason:
-                statuses.append(Standing(False if timed_out else None, reason, known=False))
+                statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
         return statuses
 
-    def waits(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
+    def awaits_samples(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
         """Return whether any of the nodes has yet to report on the time up to `off_ms`, when the faults ended."""
-        if any(audit.waits(now_ms, off_ms, nodes) for audit in self._ledgers.values()):
+        if any(audit.awaits_comparison(now_ms, off_ms, nodes) for audit in self._write_audits.values()):
             return True
-        if now_ms - off_ms > _ANALYSED or not any(assertion.claim is Claim.ANOMALIES for assertion in self._wanted):
+        if now_ms - off_ms > _ANALYST_TIMEOUT_MS or not any(
+            assertion.claim is AssertionKind.ANOMALIES for assertion in self._assertions
+        ):
             return False
-        return bool(self._silent(off_ms, nodes))
+        return bool(self._lagging_nodes(off_ms, nodes))
 
-    def judged(
+    def evaluate(
         self,
-        period: Active,
+        period: FaultPeriod,
         nodes: Collection[str],
-        probe_summaries: Collection[ProbeSeen],
-        recovery_statuses: Mapping[str, Standing],
-    ) -> tuple[Asserted, ...]:
+        probe_summaries: Collection[StoredProbeSummary],
+        recovery_statuses: Mapping[str, SloStatus],
+    ) -> tuple[StoredAssertionResult, ...]:
         """Return the result of each assertion, in the order of the document.
 
         Args:
@@ -122,71 +126,77 @@ class AssertionWatch:
             recovery_statuses: The current status of each probe by name. Empty until the faults are reverted.
         """
         results = []
-        for index, assertion in enumerate(self._wanted):
+        for index, assertion in enumerate(self._assertions):
             match assertion.claim:
-                case Claim.HOLDS:
-                    outcome = _holds(
+                case AssertionKind.HOLDS:
+                    outcome = _evaluate_holds(
                         assertion, next(summary for summary in probe_summaries if summary.name == assertion.of)
                     )
-                case Claim.DETECTS:
-                    outcome = self._answers[self._places[assertion.of]].detects(assertion, period)
-                case Claim.RECOVERS:
-                    outcome = _recovers(assertion, period, recovery_statuses.get(assertion.of))
-                case Claim.AMPLIFICATION:
-                    outcome = self._arrivals[index].amplification(period, assertion.bound)
-                case Claim.BREAKER:
-                    outcome = self._arrivals[index].breaker(period, assertion.bound)
-                case Claim.LEDGER:
-                    outcome = Found(*self._ledgers[index].judged(period.on_ms))
-                case Claim.ANOMALIES:
-                    outcome = self._anomalies(assertion, period, nodes)
-            results.append(Asserted(assertion.name, str(assertion.claim), outcome.reason, outcome.held))
+                case AssertionKind.DETECTS:
+                    outcome = self._transitions[self._probe_indexes[assertion.of]].evaluate_detects(assertion, period)
+                case AssertionKind.RECOVERS:
+                    outcome = _evaluate_recovers(assertion, period, recovery_statuses.get(assertion.of))
+                case AssertionKind.AMPLIFICATION:
+                    outcome = self._request_rates[index].evaluate_amplification(period, assertion.bound)
+                case AssertionKind.BREAKER:
+                    outcome = self._request_rates[index].evaluate_breaker(period, assertion.bound)
+                case AssertionKind.LEDGER:
+                    outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
+                case AssertionKind.ANOMALIES:
+                    outcome = self._evaluate_anomalies(assertion, period, nodes)
+            results.append(StoredAssertionResult(assertion.name, str(assertion.claim), outcome.reason, outcome.held))
         return tuple(results)
 
-    def _silent(self, off_ms: int, nodes: Collection[str]) -> list[str]:
+    def _lagging_nodes(self, off_ms: int, nodes: Collection[str]) -> list[str]:
         """Return the nodes whose analysts have not yet examined the time up to `off_ms`."""
-        return [node for node in nodes if node not in self._analysed or self._analysed[node].at_ms < off_ms]
+        return [
+            node for node in nodes if node not in self._analyst_samples or self._analyst_samples[node].at_ms < off_ms
+        ]
 
-    def _anomalies(self, assertion: ResolvedAssertion, period: Active, nodes: Collection[str]) -> Found:
-        count = sum(sample.counts[0][1] for sample in self._analysed.values())
-        examples = ((sample.failure, node) for node, sample in self._analysed.items() if sample.failure)
+    def _evaluate_anomalies(
+        self, assertion: ResolvedAssertion, period: FaultPeriod, nodes: Collection[str]
+    ) -> AssertionFinding:
+        count = sum(sample.counts[0][1] for sample in self._analyst_samples.values())
+        examples = ((sample.failure, node) for node, sample in self._analyst_samples.items() if sample.failure)
         example, example_node = next(examples, (None, ""))
         anomalies = UnexplainedAnomalies(count, assertion.bound, example, example_node)
         if count > assertion.bound:
-            return Found(anomalies, False)
-        if lagging_nodes := self._silent(period.off_ms, nodes):
-            return Found(AnomaliesNotReported(min(lagging_nodes)))
-        return Found(anomalies, True)
+            return AssertionFinding(anomalies, False)
+        if lagging_nodes := self._lagging_nodes(period.end_ms, nodes):
+            return AssertionFinding(AnomaliesNotReported(min(lagging_nodes)))
+        return AssertionFinding(anomalies, True)
 
 
-def _holds(assertion: ResolvedAssertion, summary: ProbeSeen) -> Found:
+def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -> AssertionFinding:
     """Evaluate whether a large enough share of a probe's requests was good under the faults."""
     total = summary.under.asked
     if not total:
-        return Found(NoAnswersDuringFaults(assertion.of))
+        return AssertionFinding(NoAnswersDuringFaults(assertion.of))
     good = total - summary.under.bad
-    return Found(GoodAnswerShare(assertion.of, total, good / total, assertion.bound), good >= assertion.bound * total)
+    return AssertionFinding(
+        GoodAnswerShare(assertion.of, total, good / total, assertion.bound), good >= assertion.bound * total
+    )
 
 
-def _recovers(assertion: ResolvedAssertion, period: Active, status: Standing | None) -> Found:
+def _evaluate_recovers(assertion: ResolvedAssertion, period: FaultPeriod, status: SloStatus | None) -> AssertionFinding:
     """Evaluate whether a probe was healthy again soon enough after the faults."""
-    if status is None or not (status.holds or status.known):
-        return Found(RecoveryTimeUnknown(assertion.of))
+    if status is None or not (status.holds or status.is_measurable):
+        return AssertionFinding(RecoveryTimeUnknown(assertion.of))
     if not status.holds:
-        return Found(ProbeStillFailing(assertion.of, assertion.bound), False)
-    if not status.ill_ms:
-        return Found(ProbeHealthyAtOnce(assertion.of, assertion.bound), True)
-    seconds = max(0, status.since_ms - period.off_ms) / 1000
-    return Found(ProbeRecovered(assertion.of, seconds, assertion.bound), seconds <= assertion.bound)
+        return AssertionFinding(ProbeStillFailing(assertion.of, assertion.bound), False)
+    if not status.last_unhealthy_ms:
+        return AssertionFinding(ProbeHealthyAtOnce(assertion.of, assertion.bound), True)
+    seconds = max(0, status.healthy_since_ms - period.end_ms) / 1000
+    return AssertionFinding(ProbeRecovered(assertion.of, seconds, assertion.bound), seconds <= assertion.bound)
 
 
-class _Answers:
+class _ProbeTransitions:
     """The times at which a probe changed between good, bad and unknown on each node."""
 
     def __init__(self) -> None:
-        self._nodes: dict[str, list[tuple[int, str]]] = {}
+        self._by_node: dict[str, list[tuple[int, str]]] = {}
 
-    def hear(self, node: str, sample: Reading) -> None:
+    def on_sample(self, node: str, sample: ProbeSample) -> None:
         total, bad = sample.counts[0]
         if bad:
             state = _BAD
@@ -194,36 +204,38 @@ class _Answers:
             state = _GOOD
         else:
             state = _UNKNOWN
-        transitions = self._nodes.setdefault(node, [])
-        if (not transitions or transitions[-1][1] != state) and len(transitions) < _CHANGES:
+        transitions = self._by_node.setdefault(node, [])
+        if (not transitions or transitions[-1][1] != state) and len(transitions) < _MAX_TRANSITIONS:
             transitions.append((sample.at_ms, state))
 
-    def detects(self, assertion: ResolvedAssertion, period: Active) -> Found:
+    def evaluate_detects(self, assertion: ResolvedAssertion, period: FaultPeriod) -> AssertionFinding:
         """Evaluate whether the probe, acting as an alarm, failed soon enough after the first fault began."""
-        if _BAD in self._at(period.on_ms):
-            return Found(AlarmBeforeFaults(assertion.of))
+        if _BAD in self._states_at(period.start_ms):
+            return AssertionFinding(AlarmBeforeFaults(assertion.of))
         first_alarm_ms = min(
             (
                 at_ms
-                for transitions in self._nodes.values()
+                for transitions in self._by_node.values()
                 for at_ms, state in transitions
-                if state == _BAD and at_ms > period.on_ms
+                if state == _BAD and at_ms > period.start_ms
             ),
             default=None,
         )
         if first_alarm_ms is not None:
-            delay_seconds = (first_alarm_ms - period.on_ms) / 1000
-            return Found(FaultDetected(assertion.of, delay_seconds, assertion.bound), delay_seconds <= assertion.bound)
-        if _GOOD not in self._at(period.on_ms + int(assertion.bound * 1000)):
-            return Found(DetectorCouldNotRun(assertion.of))
-        if period.seconds < assertion.bound:
-            return Found(FaultsTooShortToDetect(assertion.of, period.seconds))
-        return Found(FaultNotDetected(assertion.of, assertion.bound), False)
+            delay_seconds = (first_alarm_ms - period.start_ms) / 1000
+            return AssertionFinding(
+                FaultDetected(assertion.of, delay_seconds, assertion.bound), delay_seconds <= assertion.bound
+            )
+        if _GOOD not in self._states_at(period.start_ms + int(assertion.bound * 1000)):
+            return AssertionFinding(DetectorCouldNotRun(assertion.of))
+        if period.duration_seconds < assertion.bound:
+            return AssertionFinding(FaultsTooShortToDetect(assertion.of, period.duration_seconds))
+        return AssertionFinding(FaultNotDetected(assertion.of, assertion.bound), False)
 
-    def _at(self, at_ms: int) -> set[str]:
+    def _states_at(self, at_ms: int) -> set[str]:
         """Return the states that the probe had on the nodes at a given time."""
         states = set()
-        for transitions in self._nodes.values():
+        for transitions in self._by_node.values():
             if count := bisect_right(transitions, at_ms, key=lambda transition: transition[0]):
                 _, state = transitions[count - 1]
                 states.add(state)

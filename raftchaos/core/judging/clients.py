@@ -9,64 +9,73 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from raftchaos.core.judging.readings import Reading
+from raftchaos.core.judging.readings import ProbeSample
 from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientSummary, ClientsUnanswered
 
-_KEPT: Final = 6 * 3600
+_MAX_STORED_SECONDS: Final = 6 * 3600
 
 
 class ClientTraffic:
     """The number of requests, failures and open connections in each second, summed over all nodes."""
 
     def __init__(self) -> None:
-        self._seconds: dict[int, tuple[int, int]] = {}
+        self._counts_by_second: dict[int, tuple[int, int]] = {}
         # The seconds in which requests waited on some node and none ended there.
-        self._hung: set[int] = set()
-        self._kept: dict[int, int] = {}
-        self._heard: dict[str, int] = {}
+        self._stalled_seconds: set[int] = set()
+        self._connections_by_second: dict[int, int] = {}
+        self._reported_until_ms: dict[str, int] = {}
 
-    def hear(self, node: str, sample: Reading) -> None:
+    def on_sample(self, node: str, sample: ProbeSample) -> None:
         """Add one second of one node's traffic."""
-        self._heard[node] = sample.at_ms
+        self._reported_until_ms[node] = sample.at_ms
         second = sample.at_ms // 1000
         total, bad = sample.counts[0]
-        other_total, other_bad = self._seconds.get(second, (0, 0))
-        self._seconds[second] = (other_total + total, other_bad + bad)
-        if sample.hung:
-            self._hung.add(second)
+        other_total, other_bad = self._counts_by_second.get(second, (0, 0))
+        self._counts_by_second[second] = (other_total + total, other_bad + bad)
+        if sample.is_stalled:
+            self._stalled_seconds.add(second)
         for connections, _ in sample.counts[1:]:
-            self._kept[second] = self._kept.get(second, 0) + connections
+            self._connections_by_second[second] = self._connections_by_second.get(second, 0) + connections
 
-    def heard(self, nodes: Iterable[str], until_ms: int) -> bool:
+    def has_samples_until(self, nodes: Iterable[str], until_ms: int) -> bool:
         """Return whether each of the nodes has reported up to `until_ms`. Nodes that never reported are ignored."""
-        return all(self._heard.get(node, until_ms) >= until_ms for node in nodes)
+        return all(self._reported_until_ms.get(node, until_ms) >= until_ms for node in nodes)
 
     def forget_before(self, wall_ms: int) -> None:
         """Discard the seconds before `wall_ms`, and the oldest ones beyond the storage limit."""
-        while self._seconds and ((oldest := next(iter(self._seconds))) < wall_ms // 1000 or len(self._seconds) > _KEPT):
-            del self._seconds[oldest]
-            self._kept.pop(oldest, None)
-            self._hung.discard(oldest)
+        while self._counts_by_second and (
+            (oldest := next(iter(self._counts_by_second))) < wall_ms // 1000
+            or len(self._counts_by_second) > _MAX_STORED_SECONDS
+        ):
+            del self._counts_by_second[oldest]
+            self._connections_by_second.pop(oldest, None)
+            self._stalled_seconds.discard(oldest)
 
-    def reconnected(self, first_ms: int, off_ms: int) -> bool:
+    def has_reconnected(self, first_ms: int, off_ms: int) -> bool:
         """Return whether, at some time after `off_ms`, clients had as many open connections as at `first_ms`.
 
         This matters because a pool discovers a dead connection, and fails once more, only when it uses that connection.
         """
-        initial_connections = self._kept.get(first_ms // 1000, 0)
-        later_counts = (connections for second, connections in self._kept.items() if second > off_ms // 1000)
+        initial_connections = self._connections_by_second.get(first_ms // 1000, 0)
+        later_counts = (
+            connections for second, connections in self._connections_by_second.items() if second > off_ms // 1000
+        )
         return not initial_connections or any(connections >= initial_connections for connections in later_counts)
 
-    def between(self, first_ms: int, last_ms: int) -> tuple[list[tuple[int, int]], int]:
+    def counts_between(self, first_ms: int, last_ms: int) -> tuple[list[tuple[int, int]], int]:
         """Return the (total, failed) requests of each second in a period, and the number of stalled seconds.
 
         In a stalled second, requests waited and none ended. The list is empty if no node has reported on the period.
         """
         span = range(first_ms // 1000 + 1, last_ms // 1000 + 1)
         seconds = (
-            [] if self._seconds.keys().isdisjoint(span) else [self._seconds.get(second, (0, 0)) for second in span]
+            []
+            if self._counts_by_second.keys().isdisjoint(span)
+            else [self._counts_by_second.get(second, (0, 0)) for second in span]
         )
-        return seconds, sum(second in self._hung and not self._seconds[second][0] for second in span)
+        return seconds, sum(
+            second in self._stalled_seconds and not self._counts_by_second[second][0] for second in span
+        )
 
 
 def summarize_clients(seconds: Sequence[tuple[int, int]], unanswered_seconds: int = 0) -> ClientSummary | None:

@@ -6,7 +6,8 @@ probability at most r, so a test may be evaluated after every observation.
 
 - The *paired test* shows that a set of faults fails more requests than each subset with one fault less.
 - The *randomization test* shows that a global fault, which affects all requests, breaks the service by itself.
-- The *hold test* shows that a set fails less than the share `HELD` of the requests that it touches.
+- The *hold test* shows that a set fails less than the share `MAX_TOLERATED_FAILURE_SHARE` of the requests that it
+  touches.
 
 `raftchaos/core/exploring/DESIGN.md` has the formulas.
 """
@@ -19,9 +20,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos.model.weak_spots import HELD, RISK
+from raftchaos.model.weak_spots import ALPHA, MAX_TOLERATED_FAILURE_SHARE
 
-STAKES: Final = (0.35, 0.95)
+BET_FRACTIONS: Final = (0.35, 0.95)
 """The bet fractions of a paired test, mixed equally. The first tolerates noise; the second is fast without noise."""
 _ALPHA_SPENDING_SPREAD: Final = 8
 """The number of initial tests that share the first half of the error budget."""
@@ -36,27 +37,27 @@ _SUBSET_FAILED_PENALTY: Final = 1.0
 _SET_PASSED_PENALTY: Final = 0.27
 _SET_NOT_REACHED_PENALTY: Final = 0.05
 
-FIRST_MONEY: Final = 0.5
+INITIAL_HOLD_E_VALUE: Final = 0.5
 """The initial e-value of a hold test. The other half is added in installments, after failures."""
 _HOLD_BET_FRACTION: Final = 0.9
-GOOD: Final = 1 + _HOLD_BET_FRACTION * HELD / (1 - HELD)
+SUCCESS_FACTOR: Final = 1 + _HOLD_BET_FRACTION * MAX_TOLERATED_FAILURE_SHARE / (1 - MAX_TOLERATED_FAILURE_SHARE)
 """The factor by which a successful request multiplies the e-value of a hold test."""
 
 
-def enough(test_number: int) -> float:
+def rejection_threshold(test_number: int) -> float:
     """Return the e-value at which a sequential test rejects its null hypothesis.
 
     The thresholds spend the search's error budget over an unbounded number of tests (alpha spending), so that the
-    probability of any false finding is at most `RISK`.
+    probability of any false finding is at most `ALPHA`.
 
     Args:
         test_number: Position of the test within the search, starting at 1.
     """
     spread = _ALPHA_SPENDING_SPREAD
-    return (test_number + spread) * (test_number + spread - 1) / spread / RISK
+    return (test_number + spread) * (test_number + spread - 1) / spread / ALPHA
 
 
-class Duel(Struct, array_like=True):
+class PairedSequentialTest(Struct, array_like=True):
     """A sequential test that compares a set of faults with each subset that lacks one of them.
 
     This is a randomized block design. A *block* has one request for each *arm* (the full set and each subset) in random
@@ -66,21 +67,21 @@ class Duel(Struct, array_like=True):
     Blocks must be observed in the order in which they were created, and none may be omitted because of its outcome.
     """
 
-    enough: float
-    promise: float
-    money: list[list[float]]
+    threshold: float
+    tolerance: float
+    e_values: list[list[float]]
     """The e-value against each subset, split into one component for each bet fraction."""
     blocks: int = 0
-    hope: float = 0.0
+    futility_score: float = 0.0
     """A heuristic score that falls while the set appears harmless. The test is abandoned when it is too low."""
 
     @classmethod
-    def begin(cls, subset_count: int, test_number: int, tolerance: float) -> Duel:
+    def start(cls, subset_count: int, test_number: int, tolerance: float) -> PairedSequentialTest:
         """Create a test against `subset_count` subsets, with an e-value of 1 against each."""
-        e_values = [[1 / len(STAKES)] * len(STAKES) for _ in range(subset_count)]
-        return cls(enough(test_number), tolerance, e_values)
+        e_values = [[1 / len(BET_FRACTIONS)] * len(BET_FRACTIONS) for _ in range(subset_count)]
+        return cls(rejection_threshold(test_number), tolerance, e_values)
 
-    def see(self, set_failed: bool, subsets_failed: Sequence[bool], *, touched: bool = True) -> None:
+    def observe(self, set_failed: bool, subsets_failed: Sequence[bool], *, touched: bool = True) -> None:
         """Update the test with the outcomes of one block.
 
         Args:
@@ -89,52 +90,53 @@ class Duel(Struct, array_like=True):
             touched: Whether the request with the full set reached the proxies of all its faults.
         """
         self.blocks += 1
-        for components, subset_failed in zip(self.money, subsets_failed, strict=True):
-            components[:] = self._after(components, set_failed - subset_failed)
+        for components, subset_failed in zip(self.e_values, subsets_failed, strict=True):
+            components[:] = self._updated(components, set_failed - subset_failed)
         if any(subsets_failed):
-            self.hope -= _SUBSET_FAILED_PENALTY
+            self.futility_score -= _SUBSET_FAILED_PENALTY
         elif set_failed:
-            self.hope = min(_MAX_FUTILITY_SCORE, self.hope + _SET_FAILED_REWARD)
+            self.futility_score = min(_MAX_FUTILITY_SCORE, self.futility_score + _SET_FAILED_REWARD)
         else:
-            self.hope -= _SET_PASSED_PENALTY if touched else _SET_NOT_REACHED_PENALTY
+            self.futility_score -= _SET_PASSED_PENALTY if touched else _SET_NOT_REACHED_PENALTY
 
     def interrupt(self) -> None:
         """Account for blocks in flight whose outcomes will never be known.
 
         Slow failures are the most likely to be among them, so the first such block counts as the worst outcome.
         """
-        for components in self.money:
-            components[:] = self._after(components, -1)
+        for components in self.e_values:
+            components[:] = self._updated(components, -1)
 
-    def _after(self, components: list[float], difference: int) -> list[float]:
+    def _updated(self, components: list[float], difference: int) -> list[float]:
         """Return an e-value's components after a block in which the set failed `difference` more than the subset."""
-        gain = (difference - self.promise) / (1 + self.promise)
+        gain = (difference - self.tolerance) / (1 + self.tolerance)
         return [
-            component * (1 + bet_fraction * gain) for component, bet_fraction in zip(components, STAKES, strict=True)
+            component * (1 + bet_fraction * gain)
+            for component, bet_fraction in zip(components, BET_FRACTIONS, strict=True)
         ]
 
     @property
-    def won(self) -> bool:
+    def is_significant(self) -> bool:
         """Whether the set is proven to break the service, and to be minimal."""
-        return min(map(sum, self.money)) >= self.enough
+        return min(map(sum, self.e_values)) >= self.threshold
 
     @property
-    def lost(self) -> bool:
+    def is_futile(self) -> bool:
         """Whether the test should be abandoned without a finding."""
-        return not self.won and (self.hope < _FUTILITY_THRESHOLD or self.blocks >= _MAX_BLOCKS)
+        return not self.is_significant and (self.futility_score < _FUTILITY_THRESHOLD or self.blocks >= _MAX_BLOCKS)
 
     @property
-    def needed(self) -> int:
+    def min_remaining_blocks(self) -> int:
         """The number of further blocks that significance takes in the best case, up to `_MAX_LOOKAHEAD_BLOCKS`."""
-        e_values = self.money
+        e_values = self.e_values
         for blocks in range(_MAX_LOOKAHEAD_BLOCKS):
-            if min(map(sum, e_values)) >= self.enough:
+            if min(map(sum, e_values)) >= self.threshold:
                 return blocks
-            e_values = [self._after(components, 1) for components in e_values]
+            e_values = [self._updated(components, 1) for components in e_values]
         return _MAX_LOOKAHEAD_BLOCKS
 
 
-def lineup(failure_rates: Sequence[float], faulty_period: int) -> float:
+def randomization_e_value(failure_rates: Sequence[float], faulty_period: int) -> float:
     """Return the factor by which one block multiplies the e-value of a randomization test.
 
     If the fault has no effect, the factor averages 1 over the random choice of the period, whatever the rates are.
@@ -146,11 +148,11 @@ def lineup(failure_rates: Sequence[float], faulty_period: int) -> float:
     total = sum(failure_rates)
     if not total:
         return 1.0
-    bet_fraction = STAKES[-1]
+    bet_fraction = BET_FRACTIONS[-1]
     return 1 - bet_fraction + bet_fraction * len(failure_rates) * failure_rates[faulty_period] / total
 
 
-def after_failure(e_value: float, failure_number: int, baseline_rate: float = 0.0) -> float:
+def e_value_after_failure(e_value: float, failure_number: int, baseline_rate: float = 0.0) -> float:
     """Return the e-value of a hold test after a failed request.
 
     Another fault may have caused the failure, so an installment is added that lets the test recover. The initial
@@ -160,13 +162,13 @@ def after_failure(e_value: float, failure_number: int, baseline_rate: float = 0.
         e_value: The e-value before the request.
         failure_number: Position of this failure among the test's failures, starting at 1.
         baseline_rate: The share of requests without faults that end in the same way. The null hypothesis is that
-            the share with faults is higher by at least `HELD`.
+            the share with faults is higher by at least `MAX_TOLERATED_FAILURE_SHARE`.
     """
-    failure_factor = GOOD - (GOOD - 1) / (HELD + baseline_rate)
-    installment = (1 - FIRST_MONEY) / (failure_number * (failure_number + 1))
+    failure_factor = SUCCESS_FACTOR - (SUCCESS_FACTOR - 1) / (MAX_TOLERATED_FAILURE_SHARE + baseline_rate)
+    installment = (1 - INITIAL_HOLD_E_VALUE) / (failure_number * (failure_number + 1))
     return e_value * failure_factor + installment
 
 
-def good_needed(e_value: float, threshold: float) -> int:
+def successes_needed(e_value: float, threshold: float) -> int:
     """Return how many consecutive successes raise the e-value of a hold test to `threshold`."""
-    return max(0, ceil(log(threshold / e_value) / log(GOOD)))
+    return max(0, ceil(log(threshold / e_value) / log(SUCCESS_FACTOR)))

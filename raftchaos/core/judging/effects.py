@@ -11,15 +11,15 @@ from typing import Final
 from raftchaos.model.described import unreadable_connections
 from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnreadable, Resource
 
-_WHOLE: Final = 0.9
+_REQUIRED_SHARE: Final = 0.9
 """The share of the requested amount that counts as all of it."""
-_SHARED: Final = 0.5
+_REQUIRED_SHARE_IF_CONTENDED: Final = 0.5
 """The required share for a stressor that competes with the service, and so gets only its fair part of the resource."""
-_AMOUNTS: Final[dict[str, tuple[Resource, float]]] = {
-    "cpu_load": ("cpuTime", _SHARED),
-    "disk_fill": ("diskSpace", _WHOLE),
-    "file_descriptors": ("files", _WHOLE),
-    "memory_pressure": ("memory", _WHOLE),
+_REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
+    "cpu_load": ("cpuTime", _REQUIRED_SHARE_IF_CONTENDED),
+    "disk_fill": ("diskSpace", _REQUIRED_SHARE),
+    "file_descriptors": ("files", _REQUIRED_SHARE),
+    "memory_pressure": ("memory", _REQUIRED_SHARE),
 }
 
 
@@ -33,5 +33,5 @@ def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | 
         return ConnectionsUnreadable(counts)
     requested = effect.get("asked", 0)
     reached = effect.get("reached", 0)
-    resource, required_share = _AMOUNTS.get(fault_type, ("other", _WHOLE))
+    resource, required_share = _REQUIREMENTS_BY_FAULT.get(fault_type, ("other", _REQUIRED_SHARE))
     return AmountNotReached(resource, reached / requested) if reached < required_share * requested else None

@@ -17,23 +17,23 @@ from itertools import accumulate
 from math import exp, lgamma, log, log1p
 from typing import Final
 
-from raftchaos.model.resolved import HICCUP
+from raftchaos.model.resolved import DEFAULT_HICCUP_SECONDS
 
-RISK: Final = 0.01
+ALPHA: Final = 0.01
 """The significance level: the probability of ever reporting a breach of an objective that is met."""
-BETS: Final = (0.05, 0.3, 0.9)
+BET_FRACTIONS: Final = (0.05, 0.3, 0.9)
 """The fraction of its capital that each block bettor risks. Small fractions detect small breaches."""
-FULL: Final = 5
+FULL_WEIGHT_REQUESTS: Final = 5
 """The number of requests at which a second has its full weight. Seconds with fewer requests count less."""
-PATIENCE: Final = 100
+RESERVE_SPENDING_BLOCKS: Final = 100
 """Controls how slowly the reserve is spent: block n receives 1 / (this constant + n) of the remainder."""
-_HASTY: Final = 0.5
+_FAST_BETTOR_CAPITAL: Final = 0.5
 """The initial capital of the fast bettor, which bets on a breach that is present from the first second."""
-_PATIENT: Final = 0.2
+_INITIAL_RESERVE_FRACTION: Final = 0.2
 """The part of the reserve that the block bettors receive at the start. With more, a burst would be a breach."""
 
 
-class Breach:
+class SequentialBreachTest:
     """A sequential test of the null hypothesis that a service meets its objective under a fault.
 
     The payoff of a second is `weight * (bad_share / allowed_share - 1)`, where the weight is below 1 if the second has
@@ -47,7 +47,7 @@ class Breach:
     The *reserve* is handed to the block bettors gradually, so that they can still detect a breach that begins late.
     """
 
-    def __init__(self, allowed_share: float, alpha: float = RISK, burst_seconds: int = HICCUP) -> None:
+    def __init__(self, allowed_share: float, alpha: float = ALPHA, burst_seconds: int = DEFAULT_HICCUP_SECONDS) -> None:
         """Start a test.
 
         Args:
@@ -55,54 +55,63 @@ class Breach:
             alpha: The significance level.
             burst_seconds: The length of a burst of failures that is tolerated.
         """
-        self.refuted = False
+        self.rejected = False
         """Whether the null hypothesis has been rejected. A rejection is final."""
-        self._promise = allowed_share
-        self._risk = alpha
-        self._hiccup = burst_seconds
-        self._hasty = _Hasty(_HASTY, burst_seconds)
-        self._reserve = 1 - _HASTY
-        self._stakes = [0.0] * len(BETS)
-        self._rounds = 0
-        self._seconds = 0
-        self._win = 0.0
-        self._stake(_PATIENT)
+        self._allowed_share = allowed_share
+        self._alpha = alpha
+        self._burst_seconds = burst_seconds
+        self._fast_bettor = _FastBettor(_FAST_BETTOR_CAPITAL, burst_seconds)
+        self._reserve = 1 - _FAST_BETTOR_CAPITAL
+        self._block_capital = [0.0] * len(BET_FRACTIONS)
+        self._blocks = 0
+        self._seconds_in_block = 0
+        self._block_payoff = 0.0
+        self._spend_reserve(_INITIAL_RESERVE_FRACTION)
 
-    def see(self, requests: float, bad: float) -> bool:
+    def observe(self, requests: float, bad: float) -> bool:
         """Record one second of traffic, and return whether the null hypothesis has been rejected."""
-        if not self.refuted:
-            self.refuted = self._money(requests, bad / requests if requests else 0.0) >= 1 / self._risk
-        return self.refuted
+        if not self.rejected:
+            self.rejected = self._update_e_value(requests, bad / requests if requests else 0.0) >= 1 / self._alpha
+        return self.rejected
 
-    def _money(self, requests: float, bad_share: float) -> float:
+    def _update_e_value(self, requests: float, bad_share: float) -> float:
         """Settle the bets on one second, and return the total capital."""
-        if self._seconds == 0:
-            self._rounds += 1
-            self._stake(1 / (PATIENCE + self._rounds))
-        weight = min(1.0, requests / FULL)
-        payoff = weight * (min(bad_share / self._promise, 1 / self._risk) - 1)
-        self._seconds += 1
-        self._win += payoff / self._hiccup
+        if self._seconds_in_block == 0:
+            self._blocks += 1
+            self._spend_reserve(1 / (RESERVE_SPENDING_BLOCKS + self._blocks))
+        weight = min(1.0, requests / FULL_WEIGHT_REQUESTS)
+        payoff = weight * (min(bad_share / self._allowed_share, 1 / self._alpha) - 1)
+        self._seconds_in_block += 1
+        self._block_payoff += payoff / self._burst_seconds
         # An unfinished block is valued at its worst case, in which no further request fails.
-        possible_loss = 1 - self._seconds / self._hiccup
-        e_value = self._reserve + self._hasty.see(payoff) + sum(self._worth(self._win - possible_loss))
-        if self._seconds == self._hiccup:
-            self._stakes = self._worth(self._win)
-            self._seconds = 0
-            self._win = 0.0
+        possible_loss = 1 - self._seconds_in_block / self._burst_seconds
+        e_value = (
+            self._reserve
+            + self._fast_bettor.observe(payoff)
+            + sum(self._capital_after(self._block_payoff - possible_loss))
+        )
+        if self._seconds_in_block == self._burst_seconds:
+            self._block_capital = self._capital_after(self._block_payoff)
+            self._seconds_in_block = 0
+            self._block_payoff = 0.0
         return e_value
 
-    def _stake(self, fraction: float) -> None:
+    def _spend_reserve(self, fraction: float) -> None:
         """Distribute a fraction of the reserve evenly among the block bettors."""
-        self._stakes = [capital + self._reserve * fraction / len(BETS) for capital in self._stakes]
+        self._block_capital = [
+            capital + self._reserve * fraction / len(BET_FRACTIONS) for capital in self._block_capital
+        ]
         self._reserve *= 1 - fraction
 
-    def _worth(self, payoff: float) -> list[float]:
+    def _capital_after(self, payoff: float) -> list[float]:
         """Return the capital that each block bettor would have after a block with this payoff."""
-        return [capital * (1 + fraction * payoff) for capital, fraction in zip(self._stakes, BETS, strict=True)]
+        return [
+            capital * (1 + fraction * payoff)
+            for capital, fraction in zip(self._block_capital, BET_FRACTIONS, strict=True)
+        ]
 
 
-class _Hasty:
+class _FastBettor:
     """A bettor that reinvests its gains every second, at the largest of the `BET_FRACTIONS`.
 
     Of its most profitable `burst_seconds` consecutive seconds, only one counts. It therefore tolerates one burst of
@@ -110,20 +119,20 @@ class _Hasty:
     """
 
     def __init__(self, capital: float, burst_seconds: int) -> None:
-        self._all = log(capital)
-        self._burst = 0.0
-        self._last: deque[float] = deque(maxlen=burst_seconds - 1)
+        self._log_capital = log(capital)
+        self._log_burst_gain = 0.0
+        self._recent_log_gains: deque[float] = deque(maxlen=burst_seconds - 1)
 
-    def see(self, payoff: float) -> float:
+    def observe(self, payoff: float) -> float:
         """Settle the bet on a second with this payoff, and return the capital without the gain of the burst."""
-        log_gain = log1p(BETS[-1] * payoff)
-        self._last.appendleft(log_gain)
-        self._all += log_gain
-        self._burst = max([self._burst, *accumulate(self._last)])
-        return exp(self._all - self._burst)
+        log_gain = log1p(BET_FRACTIONS[-1] * payoff)
+        self._recent_log_gains.appendleft(log_gain)
+        self._log_capital += log_gain
+        self._log_burst_gain = max([self._log_burst_gain, *accumulate(self._recent_log_gains)])
+        return exp(self._log_capital - self._log_burst_gain)
 
 
-def chance(failure_probability: float, trials: float, failures: float) -> float:
+def binomial_tail_bound(failure_probability: float, trials: float, failures: float) -> float:
     """Return an upper bound on the probability of at least `failures` in independent trials.
 
     This is the p-value of a one-sided binomial test. The first term of the tail is exact, and a geometric series bounds

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from raftchaos.core.measures.spans import active_ms, apart, pulse_of
-from raftchaos.model.judged import ProbeSeen
+from raftchaos.core.measures.spans import active_ms, common_pulse, merge_intervals
+from raftchaos.model.judged import StoredProbeSummary
 from raftchaos.model.proxy_faults import EXPLORE, PROXY_FAULTS
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
@@ -21,7 +21,7 @@ from raftchaos.model.reasons.steady_state import (
     ProxyFaultExposure,
     SearchExposure,
 )
-from raftchaos.model.resolved import Phase, ResolvedStep
+from raftchaos.model.resolved import ProbePhase, ResolvedStep
 from raftchaos.model.runs import Run
 from raftchaos.model.tasks import Task
 
@@ -40,7 +40,9 @@ def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, .
     return tuple(_step_exposure(steps[index], step_runs, now_ms) for index, step_runs in runs_by_step.items())
 
 
-def summarize_faults(task: Task, runs: Sequence[Run], probe_summaries: Iterable[ProbeSeen]) -> FaultSummary | None:
+def summarize_faults(
+    task: Task, runs: Sequence[Run], probe_summaries: Iterable[StoredProbeSummary]
+) -> FaultSummary | None:
     """Summarize the time under faults. Return None if no fault became active, or the task has no steady state."""
     indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
     steps = [task.orchestration.steps[index] for index in indexes]
@@ -51,7 +53,7 @@ def summarize_faults(task: Task, runs: Sequence[Run], probe_summaries: Iterable[
     else:
         exposure = MultiStepExposure(len(steps), _duration_ms(steps, runs))
 
-    probes = {probe.name: probe for probe in task.orchestration.steady_state if Phase.CHAOS in probe.during}
+    probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
     if not probes:
         return NotCheckedDuringFaults(exposure)
     answered = [summary for summary in probe_summaries if summary.name in probes and summary.under.asked]
@@ -69,7 +71,7 @@ def summarize_faults(task: Task, runs: Sequence[Run], probe_summaries: Iterable[
     )
 
 
-def errors_outside_faults(probe_summaries: Iterable[ProbeSeen]) -> ErrorsOutsideFaults | None:
+def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> ErrorsOutsideFaults | None:
     """Return the counts that include the time between and after the faults, or None if they add little."""
     worst = max(probe_summaries, key=lambda summary: summary.whole.bad - summary.under.bad, default=None)
     if worst is None:
@@ -97,8 +99,10 @@ def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> 
 
 def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int = 0) -> int | None:
     """Return for how long the faults of the steps have been active, or None if all are one-shot faults."""
-    if not any(step.lasts for step in steps):
+    if not any(step.runs_full_duration for step in steps):
         return None
-    intervals = apart((run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms)
-    pulse = pulse_of(steps[0]) if len(steps) == 1 else None
+    intervals = merge_intervals(
+        (run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms
+    )
+    pulse = common_pulse(steps[0]) if len(steps) == 1 else None
     return sum(active_ms(off_ms - on_ms, pulse) for on_ms, off_ms in intervals)

@@ -4,7 +4,7 @@ The steady state is evaluated separately for each fault window. A window consist
 step may have several runs, and a fault may pulse. A *one-shot* fault, such as killing a process, is over at once, but
 its effects last. Its window therefore stays open until it has been evaluated.
 
-All times are milliseconds by the clock of the log. `INTEGER`, the largest timestamp, stands for an open end.
+All times are milliseconds by the clock of the log. `MAX_INT64`, the largest timestamp, stands for an open end.
 """
 
 from __future__ import annotations
@@ -13,20 +13,27 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.core import reasons
-from raftchaos.core.measures.spans import Window, active_ms, apart, beat_of, dormant_ms, pulse_of
-from raftchaos.core.progress import UNSETTLED, Progress
+from raftchaos.core.measures.spans import (
+    Interval,
+    active_ms,
+    common_pulse,
+    dormant_ms,
+    merge_intervals,
+    pulse_timing_ms,
+)
+from raftchaos.core.progress import UNSETTLED_STATES, Progress
 from raftchaos.model.parameters import Pulse
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
-from raftchaos.records.record import INTEGER
+from raftchaos.records.record import MAX_INT64
 
-Place = tuple[int, int, str, tuple[int, ...]]
+WindowKey = tuple[int, int, str, tuple[int, ...]]
 """Identifies a fault window by its iteration, step, node and pulse timing."""
 
-_LEAST: Final = 250
+_REVERT_MARGIN_MS: Final = 250
 """A response that arrives this shortly before the recorded end of a fault may have come after the revert."""
-_SHORT: Final = 2_000
+_MIN_SEPARATE_PULSE_MS: Final = 2_000
 """A pulse shorter than this may not contain a whole second of traffic."""
 
 # Windows that do not belong to a single step use these step indexes.
@@ -34,7 +41,7 @@ _ALL_STEPS: Final = -1
 _PARALLEL_STEPS: Final = -2
 
 
-class Part(NamedTuple):
+class FaultWindow(NamedTuple):
     """The active time of a step in one iteration, on all its nodes or, in a *sequential* task, on one."""
 
     iteration: int
@@ -42,11 +49,11 @@ class Part(NamedTuple):
     node: str
     """The name of the node, or an empty string for all nodes."""
     runs: tuple[Run, ...]
-    over: bool
+    has_ended: bool
     """Whether all runs have ended and no further run will follow."""
-    once: bool
+    is_one_shot: bool
     """Whether the step has only one-shot faults."""
-    spans: tuple[Window, ...]
+    intervals: tuple[Interval, ...]
     """The intervals in which runs of the step were active, disjoint and in chronological order."""
     pulse: Pulse | None = None
     """The pulse that all faults of the step share, if there is one."""
@@ -54,24 +61,25 @@ class Part(NamedTuple):
     """The pulses of the individual faults, which matter if there is no shared pulse."""
 
     @property
-    def place(self) -> Place:
+    def key(self) -> WindowKey:
         """The key that distinguishes this window from the others of its task."""
-        return self.iteration, self.step, self.node, beat_of(self.pulse) if self.pulse else ()
+        return self.iteration, self.step, self.node, pulse_timing_ms(self.pulse) if self.pulse else ()
 
     @property
-    def off_ms(self) -> int:
+    def end_ms(self) -> int:
         """The time at which the last run ended."""
         return max((run.ended_ms for run in self.runs), default=0)
 
     @property
-    def away(self) -> Part:
+    def until_targets_returned(self) -> FaultWindow:
         """This window of a one-shot fault, limited to the time until its targets were serving again."""
         return self._replace(
-            once=False, spans=apart((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms)
+            is_one_shot=False,
+            intervals=merge_intervals((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms),
         )
 
     @property
-    def views(self) -> list[Part]:
+    def pulse_views(self) -> list[FaultWindow]:
         """The variants of a pulsing window that are evaluated in addition to the window itself.
 
         With a shared pulse, the only variant includes the time between the pulses. Otherwise, there is one variant for
@@ -81,83 +89,85 @@ class Part(NamedTuple):
             return [self._replace(pulse=None)]
         return [self._replace(pulse=pulse) for pulse in self.pulses]
 
-    def window(self, begin_ms: int, end_ms: int, *, good: bool) -> Window | None:
+    def interval_for(self, begin_ms: int, end_ms: int, *, good: bool) -> Interval | None:
         """Return the active interval that a request counts for, or None if it counts for none.
 
         The request must have begun within the interval. A good request must also have ended within it, because it
         proves nothing otherwise. A bad request may end later.
         """
-        for on_ms, off_ms in self.spans:
+        for on_ms, off_ms in self.intervals:
             if on_ms <= begin_ms < off_ms:
-                interval = self._beat(begin_ms, on_ms, off_ms)
-                if interval is None or (good and end_ms > interval[1] - _LEAST):
+                interval = self._pulse_interval(begin_ms, on_ms, off_ms)
+                if interval is None or (good and end_ms > interval[1] - _REVERT_MARGIN_MS):
                     return None
                 return interval
         return None
 
-    def whole_ms(self, until_ms: int) -> int:
+    def active_duration_ms(self, until_ms: int) -> int:
         """Return the total time for which the faults were active before `until_ms`."""
-        return sum(active_ms(max(0, min(off_ms, until_ms) - on_ms), self.pulse) for on_ms, off_ms in self.spans)
+        return sum(active_ms(max(0, min(off_ms, until_ms) - on_ms), self.pulse) for on_ms, off_ms in self.intervals)
 
-    def _beat(self, at_ms: int, on_ms: int, off_ms: int) -> Window | None:
+    def _pulse_interval(self, at_ms: int, on_ms: int, off_ms: int) -> Interval | None:
         """Return the pulse that contains `at_ms` within an interval, or None if that time is between pulses."""
         if self.pulse is None:
             return on_ms, off_ms
-        delay_ms, pulse_ms, gap_ms = beat_of(self.pulse)
+        delay_ms, pulse_ms, gap_ms = pulse_timing_ms(self.pulse)
         pulse_number, offset_ms = divmod(at_ms - on_ms - delay_ms, pulse_ms + gap_ms)
         begin_ms = at_ms - offset_ms
         return (begin_ms, min(begin_ms + pulse_ms, off_ms)) if pulse_number >= 0 and offset_ms < pulse_ms else None
 
 
-def since(first_ms: int, until_ms: int = INTEGER) -> Part:
+def window_since(first_ms: int, until_ms: int = MAX_INT64) -> FaultWindow:
     """Return a window that covers all the time from `first_ms` on, regardless of the steps."""
-    return Part(0, _ALL_STEPS, "", (), over=False, once=False, spans=((first_ms, until_ms),))
+    return FaultWindow(0, _ALL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=((first_ms, until_ms),))
 
 
-def since_one_shot(task: Task, runs: Sequence[Run]) -> Part:
+def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
     """Return a window that begins at the last one-shot fault of the runs, or at a later pause of the task.
 
     Unlike the window of the step, this one is kept after the step has been evaluated.
     """
     steps = task.orchestration.steps
-    last_ms = max((run.active_ms for run in runs if not steps[run.id.step].lasts), default=0) or INTEGER
+    last_ms = max((run.active_ms for run in runs if not steps[run.id.step].runs_full_duration), default=0) or MAX_INT64
     if all(task.resting_ms > run.ended_ms for run in runs):
         last_ms = max(last_ms, task.resting_ms)
-    return since(last_ms)._replace(iteration=last_ms)  # The start time gives each such window its own key.
+    return window_since(last_ms)._replace(iteration=last_ms)  # The start time gives each such window its own key.
 
 
-def side_by_side(task: Task, runs: Iterable[Run]) -> list[Part]:
+def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]:
     """Return one window that covers all overlapping steps, or no window if the steps do not overlap.
 
     In this window, each request is counted once, however many steps were active.
     """
-    if not (task.orchestration.steps_in_parallel and any(step.lasts for step in task.orchestration.steps)):
+    if not (task.orchestration.steps_in_parallel and any(step.runs_full_duration for step in task.orchestration.steps)):
         return []
-    intervals = apart((run.active_ms, run.ended_ms or INTEGER) for run in runs if run.active_ms)
-    return [Part(0, _PARALLEL_STEPS, "", (), over=False, once=False, spans=intervals)]
+    intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)
+    return [FaultWindow(0, _PARALLEL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=intervals)]
 
 
-def parts_of(progress: Progress) -> list[Part]:
+def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
     """Return the windows that have begun and are not evaluated yet. Steps whose condition is false have none."""
     task = progress.task
     is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
     runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
     for run in progress.runs:
-        if run.survival is None and run.reason != reasons.NOT_WANTED:
+        if run.survival is None and run.reason != reasons.CONDITION_FALSE:
             runs_by_window.setdefault((run.id.iteration, run.id.step, run.id.node if is_sequential else ""), []).append(
                 run
             )
     windows = []
     for (iteration, index, node), runs in runs_by_window.items():
         step = task.orchestration.steps[index]
-        iteration_progress = progress.at(iteration)
+        iteration_progress = progress.for_iteration(iteration)
         states = [iteration_progress.state(index, node)] if is_sequential else iteration_progress.states(index).values()
-        is_one_shot = not step.lasts
-        intervals = apart((run.active_ms, _end(run, runs, is_one_shot)) for run in runs if run.active_ms)
-        pulses = {beat_of(pulse): pulse for fault in step.faults if (pulse := fault.common.pulse)}
-        has_ended = UNSETTLED.isdisjoint(states)
+        is_one_shot = not step.runs_full_duration
+        intervals = merge_intervals(
+            (run.active_ms, _fault_end_ms(run, runs, is_one_shot)) for run in runs if run.active_ms
+        )
+        pulses = {pulse_timing_ms(pulse): pulse for fault in step.faults if (pulse := fault.common.pulse)}
+        has_ended = UNSETTLED_STATES.isdisjoint(states)
         windows.append(
-            Part(
+            FaultWindow(
                 iteration,
                 index,
                 node,
@@ -165,7 +175,7 @@ def parts_of(progress: Progress) -> list[Part]:
                 has_ended,
                 is_one_shot,
                 intervals,
-                pulse_of(step),
+                common_pulse(step),
                 tuple(pulses.values()),
             )
         )
@@ -180,39 +190,39 @@ def last_fault_ms(task: Task, runs: Iterable[Run]) -> int:
 
     def trailing_gap_ms(run: Run) -> int:
         lasted_ms = min(run.ended_ms - run.active_ms, int(1000 * run.duration_seconds))
-        return dormant_ms(lasted_ms, pulse_of(task.orchestration.steps[run.id.step]))
+        return dormant_ms(lasted_ms, common_pulse(task.orchestration.steps[run.id.step]))
 
     return max((run.ended_ms - trailing_gap_ms(run) for run in runs if run.active_ms), default=0)
 
 
-def windows_of(task: Task, runs: Iterable[Run]) -> tuple[Window, ...]:
+def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]:
     """Return the disjoint intervals in which the faults of the runs were active.
 
     Pulses that are too short to contain a whole second of traffic are merged into one interval.
     """
-    intervals: list[Window] = []
+    intervals: list[Interval] = []
     for run in runs:
         if not run.active_ms:
             continue
-        pulse = pulse_of(task.orchestration.steps[run.id.step])
+        pulse = common_pulse(task.orchestration.steps[run.id.step])
         off_ms = run.ended_ms or run.active_ms
-        delay_ms, pulse_ms, gap_ms = beat_of(pulse) if pulse else (0, 0, 0)
+        delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse) if pulse else (0, 0, 0)
         first_ms = run.active_ms + delay_ms
-        if pulse_ms >= _SHORT and first_ms < off_ms:
+        if pulse_ms >= _MIN_SEPARATE_PULSE_MS and first_ms < off_ms:
             pulse_starts = range(first_ms, off_ms, pulse_ms + gap_ms)
             intervals += [(start_ms, min(start_ms + pulse_ms, off_ms)) for start_ms in pulse_starts]
         else:
             intervals.append((min(first_ms, off_ms), off_ms))
-    return apart(intervals)
+    return merge_intervals(intervals)
 
 
-def _end(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
+def _fault_end_ms(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
     """Return the time at which the fault of a run stops affecting the service."""
     if run.reason == reasons.REPLACED:
         # The fault continues as soon as there is a replacement for its target.
-        return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=INTEGER)
+        return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=MAX_INT64)
     if is_one_shot:
-        return INTEGER
+        return MAX_INT64
     # The log records the end of a run slightly after the fault was reverted.
     planned_end_ms = run.active_ms + int(1000 * run.duration_seconds)
     return min(planned_end_ms, run.ended_ms) if run.ended_ms else planned_end_ms

@@ -5,12 +5,12 @@ The leader evaluates the samples in `raftchaos.core.judging.steady_state`.
 
 from __future__ import annotations
 
-from raftchaos.core.measures.cells import HUNG, Waiting
-from raftchaos.core.measures.ledger import Tally
+from raftchaos.core.measures.cells import HUNG_AFTER_SECONDS, PendingRequests
+from raftchaos.core.measures.ledger import WriteAuditStatus
 from raftchaos.model.probe_failures import ProbeFailure
-from raftchaos.records.record import Count, Finite, Message, Record
+from raftchaos.records.record import Count, Finite, PeerMessage, Record
 
-_NOBODY = Waiting()
+_NO_PENDING_REQUESTS = PendingRequests()
 
 
 class ProbeSource(Record, frozen=True, array_like=True, tag="probe"):
@@ -32,10 +32,10 @@ class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
     """All requests of the loads of a task or, without a task, all requests through the proxies of a node."""
 
 
-ReadingSource = ProbeSource | AssertionSource | ClientTrafficSource
+SampleSource = ProbeSource | AssertionSource | ClientTrafficSource
 
 
-class Reading(Record, frozen=True, array_like=True):
+class ProbeSample(Record, frozen=True, array_like=True):
     """The result of one execution of a probe, or of one second of traffic."""
 
     at_ms: Count
@@ -48,42 +48,42 @@ class Reading(Record, frozen=True, array_like=True):
     """
     failure: ProbeFailure | None = None
     """Why the probe failed or could not be run; None if it passed."""
-    found: Finite | None = None
+    value: Finite | None = None
     """The numeric value of the probe's response, which conditions can refer to."""
-    took_ms: Count = 0
+    duration_ms: Count = 0
     """The response time. For traffic, the longest response time in the second."""
-    waiting: Waiting = _NOBODY
+    waiting: PendingRequests = _NO_PENDING_REQUESTS
     """For traffic, the requests that were still pending at the end of the second."""
     failed: Count = 0
     """For traffic, the number of failed requests, regardless of the objectives."""
-    tally: Tally | None = None
+    write_audit: WriteAuditStatus | None = None
     """For the write audit of a load, its current status."""
 
     @property
-    def hung(self) -> bool:
+    def is_stalled(self) -> bool:
         """Whether no request ended in this second of traffic, although one had waited for at least a second."""
-        return not self.counts[0][0] and self.waiting.oldest >= HUNG
+        return not self.counts[0][0] and self.waiting.oldest >= HUNG_AFTER_SECONDS
 
 
-class Sent(Record, frozen=True, array_like=True):
+class TaskSample(Record, frozen=True, array_like=True):
     """A sample together with the task and the source that it belongs to."""
 
     task: str
     """The ID of the task, or an empty string for the traffic through a node's proxies."""
-    source: ReadingSource
-    reading: Reading
+    source: SampleSource
+    sample: ProbeSample
 
 
-class Readings(Message, frozen=True):
+class SampleBatch(PeerMessage, frozen=True):
     """The message in which a node sends samples to the leader."""
 
     incarnation: Count
     first: Count
     """The sequence number of the first sample. Numbering restarts at 1 whenever the peer starts."""
-    readings: tuple[Sent, ...]
+    readings: tuple[TaskSample, ...]
 
 
-class Heard(Message, frozen=True):
+class SampleAck(PeerMessage, frozen=True):
     """The acknowledgment that the leader of a term has a node's samples up to the sequence number `last`."""
 
     term: Count

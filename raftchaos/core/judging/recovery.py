@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from raftchaos.core.judging.parts import Part, since
-from raftchaos.core.judging.promises import Standing
-from raftchaos.core.judging.stretch import HEALTHY
-from raftchaos.core.judging.watching import ProbeWatch
+from raftchaos.core.judging.parts import FaultWindow, window_since
+from raftchaos.core.judging.promises import SloStatus
+from raftchaos.core.judging.stretch import MIN_HEALTHY_STREAK
+from raftchaos.core.judging.watching import ProbeSeries
 from raftchaos.model.reasons.steady_state import (
     AfterOneShotFault,
     Confounded,
@@ -27,37 +27,37 @@ from raftchaos.model.reasons.steady_state import (
 from raftchaos.model.runs import Run, Survival
 from raftchaos.model.tasks import Task
 
-WATCHED: Final = 10.0
+CONFIRMATION_SECONDS: Final = 10.0
 """The time for which a service is still observed after it has recovered.
 
 Connection pools and load balancers often fail once more, when they reuse a connection or a server that they had given
 up.
 """
 
-_LONG: Final = 180.0
+_MAX_SAMPLING_SECONDS: Final = 180.0
 """The longest wait for further samples while they may still change the result."""
-_NOTED: Final = 400
+_RUN_DURATION_TOLERANCE_MS: Final = 400
 """The time by which a run may appear shorter in the log than it was."""
 
 
 class Recovery(NamedTuple):
     """The result of evaluating the time after the faults."""
 
-    over: bool
+    is_decided: bool
     """False while the service has to be observed for longer."""
-    broken: RecoveryFinding | None = None
+    breach: RecoveryFinding | None = None
     """The evidence that the service did not recover in time."""
-    unknown: RecoveryFinding | Confounded | None = None
+    inconclusive: RecoveryFinding | Confounded | None = None
     """The reason why the result is inconclusive."""
     recovered_ms: int | None = None
     """The time from the end of the faults to the recovery, if the service recovered in time."""
-    broke: tuple[int, int] = (0, 0)
+    breach_interval: tuple[int, int] = (0, 0)
     """The start and end of the period on which the breach rests."""
-    anyway: PeriodicOutage | None = None
+    periodic_outage: PeriodicOutage | None = None
     """The evidence that the service also fails without faults."""
 
 
-def recovery(now_ms: int, task: Task, off_ms: int, statuses: list[Standing]) -> Recovery:
+def evaluate_recovery(now_ms: int, task: Task, off_ms: int, statuses: list[SloStatus]) -> Recovery:
     """Return whether the service recovered in time and has stayed healthy for long enough.
 
     Args:
@@ -68,35 +68,39 @@ def recovery(now_ms: int, task: Task, off_ms: int, statuses: list[Standing]) -> 
     """
     limit_seconds = task.orchestration.recover_within_seconds
     if not statuses:
-        return Recovery(over=True)
+        return Recovery(is_decided=True)
     unmet = [status for status in statuses if not status.holds]
-    late = [status for status in statuses if status.ill_ms - off_ms > limit_seconds * 1000]
+    late = [status for status in statuses if status.last_unhealthy_ms - off_ms > limit_seconds * 1000]
     if unmet:
         breached = [status for status in unmet if status.holds is False and status in late]
         worst = breached[0] if breached else unmet[0]
-        grace_seconds = slowest(task) if breached else patience(task, unmet)
-        if now_ms - off_ms <= (limit_seconds + WATCHED + grace_seconds) * 1000:
-            return Recovery(over=False)
+        grace_seconds = slowest_probe_seconds(task) if breached else decision_timeout_seconds(task, unmet)
+        if now_ms - off_ms <= (limit_seconds + CONFIRMATION_SECONDS + grace_seconds) * 1000:
+            return Recovery(is_decided=False)
         assert worst.observation is not None  # Only a status that holds has none.
         if breached:
-            return Recovery(over=True, broken=NotRecovered(limit_seconds, worst.observation), broke=worst.broke)
-        return Recovery(over=True, unknown=RecoveryUnknown(limit_seconds, worst.observation))
+            return Recovery(
+                is_decided=True,
+                breach=NotRecovered(limit_seconds, worst.observation),
+                breach_interval=worst.breach_interval,
+            )
+        return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst.observation))
 
-    recovered_ms = max([off_ms, *(status.since_ms for status in statuses)]) - off_ms
-    if now_ms - off_ms - recovered_ms < WATCHED * 1000:
-        return Recovery(over=False)
+    recovered_ms = max([off_ms, *(status.healthy_since_ms for status in statuses)]) - off_ms
+    if now_ms - off_ms - recovered_ms < CONFIRMATION_SECONDS * 1000:
+        return Recovery(is_decided=False)
     if late:
         finding = RecoveredLate(recovered_ms, limit_seconds)
-        return Recovery(over=True, broken=finding, broke=(off_ms, off_ms + recovered_ms))
+        return Recovery(is_decided=True, breach=finding, breach_interval=(off_ms, off_ms + recovered_ms))
     if recovered_ms >= limit_seconds * 1000:
-        return Recovery(over=True, unknown=FirstSeenHealthyLate(recovered_ms, limit_seconds))
+        return Recovery(is_decided=True, inconclusive=FirstSeenHealthyLate(recovered_ms, limit_seconds))
     # Only probes that were ever unhealthy contribute to the reported recovery time.
-    healthy_since_ms = max([off_ms, *(status.since_ms for status in statuses if status.ill_ms)])
-    return Recovery(over=True, recovered_ms=healthy_since_ms - off_ms)
+    healthy_since_ms = max([off_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)])
+    return Recovery(is_decided=True, recovered_ms=healthy_since_ms - off_ms)
 
 
-def after_one_shot(
-    now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeWatch], window: Part
+def evaluate_one_shot_recovery(
+    now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeSeries], window: FaultWindow
 ) -> Recovery | None:
     """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
 
@@ -105,52 +109,62 @@ def after_one_shot(
     """
     steps = task.orchestration.steps
     # Among parallel steps, a one-shot fault counts as the last one for as long as its effects may appear.
-    aftereffect_ms = 1000 * WATCHED if task.orchestration.steps_in_parallel else 0
+    aftereffect_ms = 1000 * CONFIRMATION_SECONDS if task.orchestration.steps_in_parallel else 0
 
     def effect_end_ms(run: Run) -> float:
-        return run.ended_ms if steps[run.id.step].lasts else run.ended_ms + aftereffect_ms
+        return run.ended_ms if steps[run.id.step].runs_full_duration else run.ended_ms + aftereffect_ms
 
     last_run = max(runs, key=effect_end_ms, default=None)
-    if last_run is None or steps[last_run.id.step].lasts or last_run.survival is Survival.BROKE:
+    if last_run is None or steps[last_run.id.step].runs_full_duration or last_run.survival is Survival.BROKE:
         return None
     step_name = steps[last_run.id.step].name
-    objectives = [objective for series in probe_series for objective in series.of(window)]
-    overlaps_later_step = any(run.ended_ms > last_run.ended_ms and steps[run.id.step].lasts for run in runs)
+    objectives = [objective for series in probe_series for objective in series.objectives_in(window)]
+    overlaps_later_step = any(
+        run.ended_ms > last_run.ended_ms and steps[run.id.step].runs_full_duration for run in runs
+    )
     for objective in objectives:
-        outage = objective.away(now_ms)
+        outage = objective.outage_breach(now_ms)
         if outage and overlaps_later_step:
-            return Recovery(over=True, unknown=AfterOneShotFault(step_name, outage, overlaps_later_step=True))
+            return Recovery(
+                is_decided=True, inconclusive=AfterOneShotFault(step_name, outage, overlaps_later_step=True)
+            )
         if outage:
-            return Recovery(over=True, broken=AfterOneShotFault(step_name, outage), broke=objective.broke(now_ms))
+            return Recovery(
+                is_decided=True,
+                breach=AfterOneShotFault(step_name, outage),
+                breach_interval=objective.breach_interval(now_ms),
+            )
 
     if task.judged.unknown:
         # The task is already inconclusive, and later steps may still prove a breach.
         return None
     for objective in objectives:
-        if possible_outage := objective.maybe_away(now_ms):
-            return Recovery(over=True, unknown=AfterOneShotFault(step_name, possible_outage))
+        if possible_outage := objective.possible_outage_breach(now_ms):
+            return Recovery(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
 
     # If the run timed out before its target was back, the fault may have lasted until the last bad request.
-    last_bad_ms = max((objective.seen.bad_ms for objective in objectives), default=0)
-    timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _NOTED
+    last_bad_ms = max((objective.stats.last_bad_ms for objective in objectives), default=0)
+    timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _RUN_DURATION_TOLERANCE_MS
     if timed_out and last_bad_ms >= last_run.ended_ms:
-        extended_window = since(last_run.active_ms, last_bad_ms + 1)
-        replayed = [objective for series in probe_series for objective in series.again(extended_window)]
+        extended_window = window_since(last_run.active_ms, last_bad_ms + 1)
+        replayed = [objective for series in probe_series for objective in series.replay(extended_window)]
         for objective in replayed:
-            if errors := objective.maybe_too_many():
-                return Recovery(over=True, unknown=TargetNotBack(step_name, errors))
+            if errors := objective.possible_error_breach():
+                return Recovery(is_decided=True, inconclusive=TargetNotBack(step_name, errors))
     return None
 
 
-def patience(task: Task, statuses: Iterable[Standing]) -> float:
+def decision_timeout_seconds(task: Task, statuses: Iterable[SloStatus]) -> float:
     """Return how long to wait for undecided statuses before the result counts as inconclusive."""
-    return _LONG if any(status.few for status in statuses) else slowest(task)
+    return (
+        _MAX_SAMPLING_SECONDS if any(status.needs_more_samples for status in statuses) else slowest_probe_seconds(task)
+    )
 
 
-def slowest(task: Task) -> float:
+def slowest_probe_seconds(task: Task) -> float:
     """Return the time that the slowest probe needs to determine its status, even if the service never responds."""
     durations = (
-        max(HEALTHY, probe.success_threshold) * probe.interval_seconds + 2 * probe.timeout_seconds
+        max(MIN_HEALTHY_STREAK, probe.success_threshold) * probe.interval_seconds + 2 * probe.timeout_seconds
         for probe in task.orchestration.steady_state
     )
     return max(durations, default=0.0)

@@ -16,7 +16,7 @@ from raftchaos.model.resolved import ResolvedStep
 from raftchaos.model.runs import Survival
 
 
-class Found(NamedTuple):
+class Bracket(NamedTuple):
     """The stages between which the breaking point is known to lie, as indexes within the search."""
 
     survives: int
@@ -27,17 +27,17 @@ class Found(NamedTuple):
     """The first stage with an unclear result, or -1 if there is none. Such a stage ends the search."""
 
 
-def found(survivals: Sequence[Survival | None]) -> Found:
+def bracket_of(survivals: Sequence[Survival | None]) -> Bracket:
     """Return the bracket that follows from the result of each stage, which is None if the stage has not run."""
     breaks = survivals.index(Survival.BROKE) if Survival.BROKE in survivals else len(survivals)
     survived = (index for index, survival in enumerate(survivals[:breaks]) if survival is Survival.SURVIVED)
     unclear = survivals.index(Survival.UNCLEAR) if Survival.UNCLEAR in survivals else -1
-    return Found(max(survived, default=-1), breaks, unclear)
+    return Bracket(max(survived, default=-1), breaks, unclear)
 
 
-def following(survivals: Sequence[Survival | None]) -> int | None:
+def next_stage(survivals: Sequence[Survival | None]) -> int | None:
     """Return the index of the stage to run next, or None if the search is finished."""
-    survives, breaks, unclear = found(survivals)
+    survives, breaks, unclear = bracket_of(survivals)
     if unclear >= 0 or breaks - survives <= 1:
         return None
     if breaks < len(survivals):
@@ -45,19 +45,19 @@ def following(survivals: Sequence[Survival | None]) -> int | None:
     return min(2 * survives + 2, len(survivals) - 1) if survives >= 0 else 0
 
 
-def most(stages: int) -> int:
+def max_stages_run(stages: int) -> int:
     """Return the largest number of stages that a search with this many stages can run."""
 
     def stages_run(breaks: int) -> int:
         survivals: list[Survival | None] = [None] * stages
-        while (index := following(survivals)) is not None:
+        while (index := next_stage(survivals)) is not None:
             survivals[index] = Survival.SURVIVED if index < breaks else Survival.BROKE
         return stages - survivals.count(None)
 
     return max(stages_run(breaks) for breaks in range(stages + 1))
 
 
-def order(progress: Progress) -> Iterator[int]:
+def step_order(progress: Progress) -> Iterator[int]:
     """Yield the indexes of a task's steps in the order in which they run.
 
     The caller must not advance the iterator until the step that it last yielded has finished.
@@ -65,16 +65,16 @@ def order(progress: Progress) -> Iterator[int]:
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):
-        end = end_of(steps, index)
-        if steps[index].stage is None or progress.takes_place(index) is False:
+        end = search_end(steps, index)
+        if steps[index].stage is None or progress.condition_held(index) is False:
             yield index
         else:
-            while (stage_index := following(results(progress, index, end))) is not None:
+            while (stage_index := next_stage(stage_results(progress, index, end))) is not None:
                 yield index + stage_index
         index = end
 
 
-def end_of(steps: Sequence[ResolvedStep], first: int) -> int:
+def search_end(steps: Sequence[ResolvedStep], first: int) -> int:
     """Return the index after the last stage of the search at `first`, or `first + 1` for an ordinary step."""
     stage = steps[first].stage
     end = first + 1
@@ -83,32 +83,32 @@ def end_of(steps: Sequence[ResolvedStep], first: int) -> int:
     return end
 
 
-def results(progress: Progress, first: int, end: int) -> list[Survival | None]:
+def stage_results(progress: Progress, first: int, end: int) -> list[Survival | None]:
     """Return the result of each stage from `first` up to `end`, with None for stages that are not evaluated."""
     return [_survival(progress, index) for index in range(first, end)]
 
 
-def surpassed(progress: Progress, step: int) -> bool:
+def is_surpassed(progress: Progress, step: int) -> bool:
     """Return whether a step is a stage whose result is irrelevant, because the service survived a stronger stage."""
-    stronger_results = results(progress, step + 1, end_of(progress.task.orchestration.steps, step))
+    stronger_results = stage_results(progress, step + 1, search_end(progress.task.orchestration.steps, step))
     return Survival.SURVIVED in stronger_results
 
 
-def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Found]]:
+def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Bracket]]:
     """Yield the result of each search of a task, as values of its parameter and as indexes of its stages."""
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):
-        end = end_of(steps, index)
+        end = search_end(steps, index)
         stage = steps[index].stage
-        if stage is not None and progress.takes_place(index) is not False:
-            bracket = found(results(progress, index, end))
+        if stage is not None and progress.condition_held(index) is not False:
+            bracket = bracket_of(stage_results(progress, index, end))
             values = [step.stage.value for step in steps[index:end] if step.stage is not None]
             yield _breaking_point(stage.of, stage.parameter, values, bracket), bracket
         index = end
 
 
-def _breaking_point(step: str, parameter: str, values: Sequence[float], bracket: Found) -> BreakingPoint:
+def _breaking_point(step: str, parameter: str, values: Sequence[float], bracket: Bracket) -> BreakingPoint:
     value_by_stage = dict(enumerate(values))
     return BreakingPoint(
         step,

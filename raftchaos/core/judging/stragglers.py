@@ -10,41 +10,43 @@ from collections.abc import Iterable
 from statistics import median_low
 from typing import Final, NamedTuple
 
-from raftchaos.core.judging.parts import Part, Place
-from raftchaos.core.judging.readings import Reading
-from raftchaos.core.measures.cells import Waiting
+from raftchaos.core.judging.parts import FaultWindow, WindowKey
+from raftchaos.core.judging.readings import ProbeSample
+from raftchaos.core.measures.cells import PendingRequests
 
-_POLL: Final = 10.0
+_LONG_POLL_SECONDS: Final = 10.0
 """A service whose requests wait this long without any fault is assumed to use long polling."""
 _BACKLOG_BASELINE_SECONDS: Final = 5
 """The number of seconds before a window from which the usual number of pending requests is taken."""
 
 
-class _Owed(NamedTuple):
+class _Backlog(NamedTuple):
     """The pending requests that are attributed to one fault window."""
 
-    usual: int
+    baseline: int
     """The usual number of pending requests before the window."""
-    polls: bool
-    more: int = 0
+    has_long_polls: bool
+    excess: int = 0
     """The number of additional requests that were pending at the end of the last interval, and may still be."""
-    off_ms: int = 0
+    interval_end_ms: int = 0
 
 
-class Stragglers:
+class StragglerTracker:
     """Tracks the stragglers of each fault window for one traffic probe."""
 
     def __init__(self) -> None:
-        self._last = deque([Waiting()], maxlen=_BACKLOG_BASELINE_SECONDS)
-        self._owed: dict[Place, _Owed] = {}
-        self._oldest_ms = 0
+        self._recent_pending = deque([PendingRequests()], maxlen=_BACKLOG_BASELINE_SECONDS)
+        self._backlogs: dict[WindowKey, _Backlog] = {}
+        self._oldest_sent_ms = 0
 
     @property
-    def waiting(self) -> Waiting:
+    def pending(self) -> PendingRequests:
         """The requests that were pending at the end of the last second."""
-        return self._last[-1]
+        return self._recent_pending[-1]
 
-    def see(self, at_ms: int, sample: Reading, windows: Iterable[Part]) -> list[tuple[Part, int, int]]:
+    def observe(
+        self, at_ms: int, sample: ProbeSample, windows: Iterable[FaultWindow]
+    ) -> list[tuple[FaultWindow, int, int]]:
         """Record the next second, which ends at `at_ms`, and return the stragglers that ended in it.
 
         While a window has stragglers, every bad request is assumed to be one of them.
@@ -54,44 +56,44 @@ class Stragglers:
             many of those were bad.
         """
         ended_by_window = []
-        previous_backlogs = self._owed
-        self._owed = {}
-        self._oldest_ms = int(at_ms - 1000 * sample.waiting.oldest)
+        previous_backlogs = self._backlogs
+        self._backlogs = {}
+        self._oldest_sent_ms = int(at_ms - 1000 * sample.waiting.oldest)
         for window in windows:
-            interval = window.window(at_ms - 1000, 0, good=False)
-            backlog = previous_backlogs.get(window.place)
+            interval = window.interval_for(at_ms - 1000, 0, good=False)
+            backlog = previous_backlogs.get(window.key)
             if backlog is None:
                 if interval is None:
                     continue
                 backlog = self._new_backlog()
-            excess = max(0, sample.waiting.requests - backlog.usual)
+            excess = max(0, sample.waiting.requests - backlog.baseline)
             if interval is not None:
-                self._owed[window.place] = backlog._replace(more=excess, off_ms=interval[1])
+                self._backlogs[window.key] = backlog._replace(excess=excess, interval_end_ms=interval[1])
                 continue
-            max_bad = min(backlog.more, max(bad for _, bad in sample.counts))
+            max_bad = min(backlog.excess, max(bad for _, bad in sample.counts))
             # No straggler remains if even the oldest pending request was sent after the fault.
-            remaining = min(excess, backlog.more - max_bad) if self._oldest_ms < backlog.off_ms else 0
-            if remaining < backlog.more:
+            remaining = min(excess, backlog.excess - max_bad) if self._oldest_sent_ms < backlog.interval_end_ms else 0
+            if remaining < backlog.excess:
                 completed, _ = sample.counts[0]
-                ended_by_window.append((window, min(backlog.more - remaining, completed), max_bad))
-            self._owed[window.place] = backlog._replace(more=remaining)
-        self._last.append(sample.waiting)
+                ended_by_window.append((window, min(backlog.excess - remaining, completed), max_bad))
+            self._backlogs[window.key] = backlog._replace(excess=remaining)
+        self._recent_pending.append(sample.waiting)
         return ended_by_window
 
-    def _new_backlog(self) -> _Owed:
-        return _Owed(
-            usual=median_low(pending.requests for pending in self._last),
-            polls=max(pending.oldest for pending in self._last) >= _POLL,
+    def _new_backlog(self) -> _Backlog:
+        return _Backlog(
+            baseline=median_low(pending.requests for pending in self._recent_pending),
+            has_long_polls=max(pending.oldest for pending in self._recent_pending) >= _LONG_POLL_SECONDS,
         )
 
-    def wait(self, window: Part) -> bool:
+    def has_stragglers(self, window: FaultWindow) -> bool:
         """Return whether requests of a window that has ended are still pending."""
-        backlog = self._owed.get(window.place)
-        return backlog is not None and backlog.more > 0 and self._oldest_ms < window.off_ms
+        backlog = self._backlogs.get(window.key)
+        return backlog is not None and backlog.excess > 0 and self._oldest_sent_ms < window.end_ms
 
-    def give_up(self, window: Part) -> int:
+    def give_up(self, window: FaultWindow) -> int:
         """Stop waiting for a window's stragglers, and return how many count as failed. Long polls do not."""
-        if not self.wait(window):
+        if not self.has_stragglers(window):
             return 0
-        backlog = self._owed.pop(window.place)
-        return 0 if backlog.polls else backlog.more
+        backlog = self._backlogs.pop(window.key)
+        return 0 if backlog.has_long_polls else backlog.excess

@@ -13,8 +13,8 @@ from raftchaos.core import reasons
 from raftchaos.core.judging import search
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.core.judging.exposure import errors_outside_faults
-from raftchaos.core.progress import FAILING, Progress, SlotState, may_have_happened, slot_of
-from raftchaos.model.judged import Judged
+from raftchaos.core.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
+from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     ContinuedWithoutNodes,
@@ -30,16 +30,16 @@ from raftchaos.model.reasons.execution import (
     StepOutcome,
 )
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
-from raftchaos.model.resolved import Claim, Phase
-from raftchaos.model.runs import ANY_NODE, TOUCHED, Run, RunStatus
+from raftchaos.model.resolved import AssertionKind, ProbePhase
+from raftchaos.model.runs import ANY_NODE, TOUCHED_COUNTER, Run, RunStatus
 from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.tasks import Task
 
-_TELLING: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
+_SELF_ENDED_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
 """The statuses in which a run's reason explains why its faults had no effect, rather than what ended the run."""
-_CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)
+_CUT_SHORT_REASONS: Final = (reasons.PAUSED, reasons.NODE_DRAINED)
 """The reasons for which a run of a one-shot fault ends without waiting for its target to come back."""
-_LOST: Final = (reasons.NODE_FAILED, reasons.NODE_REMOVED, reasons.NOBODY_ASKED)
+_NODE_LOST_REASONS: Final = (reasons.NODE_FAILED, reasons.NODE_REMOVED, reasons.NOT_REQUESTED)
 
 
 class Conclusion(NamedTuple):
@@ -50,7 +50,7 @@ class Conclusion(NamedTuple):
     explanation: Explanation
 
 
-def conclude(progress: Progress, evaluation: Judged) -> Conclusion:
+def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     """Return the conclusion of a task whose runs have all ended, and whose service the leader has evaluated.
 
     The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
@@ -72,12 +72,12 @@ def aborted_for_steady_state(task: Task) -> bool:
     return task.final is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
 
 
-def first_assertion(evaluation: Judged, *, held: bool | None) -> AnyReason | None:
+def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason | None:
     """Return the reason of the first assertion with this result, or None if there is none."""
     return next((assertion.reason for assertion in evaluation.assertions if assertion.held is held), None)
 
 
-def _verdict_after_early_end(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanation]:
+def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
     task = progress.task
     if not aborted_for_steady_state(task):
         if evaluation.broken:
@@ -93,7 +93,7 @@ def _verdict_after_early_end(progress: Progress, evaluation: Judged) -> tuple[Ve
     return Verdict.FAILED, task.explanation.extended(evaluation.broken or errors_outside_faults(evaluation.probes))
 
 
-def _verdict(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanation]:
+def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
     """Return the verdict of a task that ran to its end. The order of the checks is their precedence."""
     orchestration = progress.task.orchestration
     if not progress.task.targets:
@@ -111,7 +111,7 @@ def _verdict(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanati
     if any(stages.breaks == 0 for _, stages in searches):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.survived)
 
-    if missing := without_evidence(progress):
+    if missing := missing_evidence(progress):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, missing)
     if evaluation.unknown:
         return Verdict.INCONCLUSIVE, Explanation.of(
@@ -120,7 +120,7 @@ def _verdict(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanati
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided)
 
-    if all(probe.during == (Phase.BEFORE,) for probe in orchestration.steady_state):
+    if all(probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
         return _verdict_without_probes(progress, evaluation)
     if breaking_points:
         explanation = Explanation.of(None, *breaking_points, evaluation.survived)
@@ -129,20 +129,22 @@ def _verdict(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanati
     return Verdict.PASSED, explanation.extended(_tolerated_losses(progress))
 
 
-def _verdict_without_probes(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanation]:
+def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
     """Return the verdict of a task whose assertions all hold, but which had no probe under or after its faults.
 
     Only a write audit proves that the service is alive. A dead service also satisfies the other assertions.
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
-        if assertion.claim is Claim.LEDGER:
+        if assertion.claim is AssertionKind.LEDGER:
             return Verdict.PASSED, Explanation.of(None, result.reason)
     return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.clients)
 
 
 def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
     steps = progress.task.orchestration.steps
-    nodes = {run.node for run in progress.runs if run.reason in _LOST and steps[run.id.step].continue_on_failure}
+    nodes = {
+        run.node for run in progress.runs if run.reason in _NODE_LOST_REASONS and steps[run.id.step].continue_on_failure
+    }
     return ContinuedWithoutNodes(NameSample.of(sorted(nodes))) if nodes else None
 
 
@@ -152,7 +154,7 @@ def first_failure(progress: Progress) -> StepFailed | None:
         if step.continue_on_failure:
             continue
         for slot, state in progress.states(index).items():
-            if state in FAILING:
+            if state in FAILING_STATES:
                 return step_failure(progress, index, slot, state)
     return None
 
@@ -175,36 +177,40 @@ def not_reverted(run: Run) -> FaultNotReverted:
     return FaultNotReverted(str(run.id), run.node, run.reason)
 
 
-def touched(runs: list[Run], fault_index: int) -> int:
+def effect_count(runs: list[Run], fault_index: int) -> int:
     """Return how often one fault of a step had an effect, summed over the runs of the step."""
-    return sum(run.effects[fault_index].get(TOUCHED, 0) for run in runs if fault_index < len(run.effects))
+    return sum(run.effects[fault_index].get(TOUCHED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
 
 
-def without_evidence(progress: Progress) -> MissingEvidence | None:
+def missing_evidence(progress: Progress) -> MissingEvidence | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
     A task cannot pass if a step did not take place on some node, or if a fault had no effect or too little.
     """
     steps = progress.task.orchestration.steps
-    if progress.runs and all(run.reason == reasons.NOT_WANTED for run in progress.runs):
+    if progress.runs and all(run.reason == reasons.CONDITION_FALSE for run in progress.runs):
         return NoConditionHeld()
     runs_by_step: dict[tuple[int, int], list[Run]] = {}
     for run in progress.runs:
-        if run.reason != reasons.NOT_WANTED and not search.surpassed(progress, run.id.step):
+        if run.reason != reasons.CONDITION_FALSE and not search.is_surpassed(progress, run.id.step):
             runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
     for (iteration, index), runs in runs_by_step.items():
         step_name = steps[index].name
-        for slot, state in progress.at(iteration).states(index).items():
+        for slot, state in progress.for_iteration(iteration).states(index).items():
             last_run = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
             if state in (SlotState.SKIPPED, SlotState.FAILED) and last_run is not None:
                 return StepIncomplete(step_name, last_run.node, state is SlotState.FAILED, last_run.reason)
-        if not steps[index].lasts and (cut_reason := next((run.reason for run in runs if run.reason in _CUT), "")):
+        if not steps[index].runs_full_duration and (
+            cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
+        ):
             return StepCutShort(step_name, cut_reason)
         for fault_index, fault in enumerate(steps[index].faults):
             for run in runs:
                 if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
                     return FaultFellShort(fault.type, step_name, run.node, deficit)
-            if touched(runs, fault_index) <= 0:
-                run_reason = next((run.reason for run in runs if run.status in _TELLING and run.reason), "")
-                return FaultTouchedNothing(fault.type, step_name, "" if run_reason == reasons.BROKE else run_reason)
+            if effect_count(runs, fault_index) <= 0:
+                run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
+                return FaultTouchedNothing(
+                    fault.type, step_name, "" if run_reason == reasons.STAGE_BROKE_SERVICE else run_reason
+                )
     return None

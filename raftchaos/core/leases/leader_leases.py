@@ -22,11 +22,11 @@ from raftchaos.core.commands import Command, NodeActive, NodeDegraded, NodeFaile
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.records.record import Count, Message, Texts
+from raftchaos.records.record import Count, PeerMessage, Texts
 
-_PONG_STALL: Final = 6.0
+_PONG_STALL_SECONDS: Final = 6.0
 """The leader stops answering a node whose pings have acknowledged no new pong for this long."""
-_HEALTH_SETTLE: Final = 2.0
+_HEALTH_DEBOUNCE_SECONDS: Final = 2.0
 """The shortest time between two logged changes of a node's health, however fast its problems change."""
 
 
@@ -47,7 +47,7 @@ class PingVerdict(StrEnum):
     """The node pings, but receives no pongs or does not end its runs. The leader lets its lease expire."""
 
 
-class Ping(Message, frozen=True):
+class Ping(PeerMessage, frozen=True):
     """A node's request to renew its lease, with a report of its health."""
 
     name: str
@@ -57,13 +57,13 @@ class Ping(Message, frozen=True):
     applied: Count
     """The Raft index that the node has applied."""
     newest_pong: Count
-    unwell: Texts = ()
+    health_problems: Texts = ()
     """The reasons why the node is unhealthy, as text for users. This is empty if it is healthy."""
     reverting: Texts = ()
     """The IDs of the runs whose faults the node is still trying to revert."""
 
 
-class Pong(Message, frozen=True):
+class Pong(PeerMessage, frozen=True):
     """The leader's reply to a ping, sent after a quorum has confirmed its leadership."""
 
     seq: Count
@@ -84,26 +84,26 @@ class WaitingPing(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Watch:
+class _NodeMonitor:
     """The leader's view of one incarnation of a node."""
 
     incarnation: int
     directory: str
-    answerable: float
+    answerable_at: float
     """When its last answerable ping arrived, or initially when the leader learned of the incarnation."""
-    pong_at: float
+    pong_acknowledged_at: float
     """When a ping last acknowledged a new pong, or initially when the first ping arrived."""
     newest_pong: int = 0
-    waiting: int = 0
+    waiting_seq: int = 0
     """The newest ping that no round has taken yet, or 0. Older pings are dropped, since they give shorter leases."""
-    failing: bool = False
+    fenced: bool = False
     stalled: bool = False
-    returned: bool = False
+    knows_of_failure: bool = False
     """Whether the node is marked as failed, and a ping has shown that it has applied that command."""
-    heard: bool = False
-    unwell: tuple[str, ...] = ()
+    has_pinged: bool = False
+    health_problems: tuple[str, ...] = ()
     reverting: frozenset[str] = frozenset()
-    health_at: float = float("-inf")
+    health_proposed_at: float = float("-inf")
     """When a change of its health was last proposed."""
 
 
@@ -114,21 +114,23 @@ class LeaderLeases:
         """Start a term. `elected_at` may be later than the actual election, but must not be earlier."""
         self.term = term
         self._elected_at = elected_at
-        self._watches: dict[str, _Watch] = {}
+        self._monitors: dict[str, _NodeMonitor] = {}
         # Each live run is stored with the time from `_status_since`.
-        self._live: dict[RunId, tuple[Run, float]] = {}
-        self._seen: ClusterState | None = None
+        self._live_runs: dict[RunId, tuple[Run, float]] = {}
+        self._last_state: ClusterState | None = None
 
     def observe(self, now: float, state: ClusterState) -> None:
         """Take note of a newly applied state. This is cheap if the state has not changed."""
-        if state is self._seen:
+        if state is self._last_state:
             return
-        self._seen = state
-        self._watches = {name: self._watch(now, node) for name, node in state.nodes.items()}
+        self._last_state = state
+        self._monitors = {name: self._monitor_for(now, node) for name, node in state.nodes.items()}
         for name, node in state.nodes.items():
             if node.status is not NodeStatus.FAILED:
-                self._watches[name].returned = False
-        self._live = {run_id: (run, self._since(now, run)) for run_id, run in state.runs.items() if run.live}
+                self._monitors[name].knows_of_failure = False
+        self._live_runs = {
+            run_id: (run, self._status_since(now, run)) for run_id, run in state.runs.items() if run.live
+        }
 
     def on_ping(self, now: float, ping: Ping, node: Node | None) -> PingVerdict:
         """Record a ping from an authenticated peer. `node` is that peer's record in the latest applied state."""
@@ -136,143 +138,145 @@ class LeaderLeases:
             return PingVerdict.UNKNOWN
         if (node.incarnation, node.directory) != (ping.incarnation, ping.directory):
             return PingVerdict.FOREIGN
-        monitor = self._watches[node.name] = self._watch(now, node)
+        monitor = self._monitors[node.name] = self._monitor_for(now, node)
         self._note_progress(now, monitor, ping, node)
-        monitor.heard = True
-        monitor.unwell = _reasons(ping.unwell)
+        monitor.has_pinged = True
+        monitor.health_problems = _normalize_reasons(ping.health_problems)
         monitor.reverting = frozenset(ping.reverting)
         if not monitor.stalled:
-            monitor.answerable = now
+            monitor.answerable_at = now
         if node.status is NodeStatus.FAILED:
             if ping.applied >= node.failed_index:
-                monitor.failing = monitor.stalled = False
-                monitor.returned = True
-                monitor.answerable = now
+                monitor.fenced = monitor.stalled = False
+                monitor.knows_of_failure = True
+                monitor.answerable_at = now
             return PingVerdict.FAILED
-        if monitor.failing:
+        if monitor.fenced:
             return PingVerdict.FENCED
         if monitor.stalled:
             return PingVerdict.STALLED
-        monitor.waiting = max(monitor.waiting, ping.seq)
+        monitor.waiting_seq = max(monitor.waiting_seq, ping.seq)
         return PingVerdict.WAITING
 
     @property
     def has_waiting(self) -> bool:
         """Whether any ping waits for a confirmation round."""
-        return any(monitor.waiting for monitor in self._watches.values())
+        return any(monitor.waiting_seq for monitor in self._monitors.values())
 
     def take_waiting(self) -> list[WaitingPing]:
         """Remove and return the pings that the round starting now will confirm."""
         pings = []
-        for name, monitor in sorted(self._watches.items()):
-            if monitor.waiting:
-                pings.append(WaitingPing(name, monitor.incarnation, monitor.waiting))
-                monitor.waiting = 0
+        for name, monitor in sorted(self._monitors.items()):
+            if monitor.waiting_seq:
+                pings.append(WaitingPing(name, monitor.incarnation, monitor.waiting_seq))
+                monitor.waiting_seq = 0
         return pings
 
-    def answered(self, pings: Iterable[WaitingPing], state: ClusterState) -> list[WaitingPing]:
+    def filter_answerable(self, pings: Iterable[WaitingPing], state: ClusterState) -> list[WaitingPing]:
         """Return the pings of a confirmed round that may still be answered, because their nodes have not changed."""
         return [ping for ping in pings if self._may_answer(ping, state.nodes.get(ping.name))]
 
-    def due(self, now: float, state: ClusterState) -> list[Command]:
+    def due_commands(self, now: float, state: ClusterState) -> list[Command]:
         """Return the changes of node status to propose now, ordered by node name.
 
         Each node that is reported as failed is fenced immediately, so the caller may propose the command late,
         repeatedly or never. A change is returned again until it has been applied.
         """
         self.observe(now, state)
-        self._find_overdue(now)
+        self._mark_hanging_nodes(now)
         commands: list[Command] = []
         for name, node in sorted(state.nodes.items()):
-            command = self._due_of(now, self._watches[name], node)
+            command = self._due_command(now, self._monitors[name], node)
             if command is not None:
                 commands.append(command)
         return commands
 
-    def calm(self, until: float, state: ClusterState) -> bool:
+    def is_quiet_until(self, until: float, state: ClusterState) -> bool:
         """Return whether no command can become due before `until`, unless a failed or unhealthy node pings.
 
         Call this after `due_commands`, with the same state.
         """
-        for name, monitor in self._watches.items():
+        for name, monitor in self._monitors.items():
             status = state.nodes[name].status
             if status is NodeStatus.FAILED:
-                if monitor.returned:
+                if monitor.knows_of_failure:
                     return False
                 continue
-            times_out = until - self._last_answerable(monitor) > limits.FAILURE_AFTER
-            if status is NodeStatus.DEGRADED or monitor.unwell or monitor.failing or times_out:
+            times_out = until - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT
+            if status is NodeStatus.DEGRADED or monitor.health_problems or monitor.fenced or times_out:
                 return False
-        return not self._live
+        return not self._live_runs
 
-    def silences(self, now: float) -> dict[str, float]:
+    def silence_seconds(self, now: float) -> dict[str, float]:
         """Return the seconds since each node's last answerable ping, for status output and metrics."""
-        return {name: now - self._last_answerable(monitor) for name, monitor in sorted(self._watches.items())}
+        return {name: now - self._last_answerable_at(monitor) for name, monitor in sorted(self._monitors.items())}
 
-    def _watch(self, now: float, node: Node) -> _Watch:
+    def _monitor_for(self, now: float, node: Node) -> _NodeMonitor:
         """Return the monitor of the node's current incarnation, or a new one if there is none."""
-        monitor = self._watches.get(node.name)
+        monitor = self._monitors.get(node.name)
         if monitor is not None and (monitor.incarnation, monitor.directory) == (node.incarnation, node.directory):
             return monitor
-        return _Watch(node.incarnation, node.directory, answerable=now, pong_at=now)
+        return _NodeMonitor(node.incarnation, node.directory, answerable_at=now, pong_acknowledged_at=now)
 
-    def _since(self, now: float, run: Run) -> float:
+    def _status_since(self, now: float, run: Run) -> float:
         """Return when this leader first saw a run as live or, once the run is reverting, as reverting."""
-        previous, since = self._live.get(run.id, (run, now))
+        previous, since = self._live_runs.get(run.id, (run, now))
         began_reverting = run.status is RunStatus.REVERTING and previous.status is not RunStatus.REVERTING
         return now if began_reverting else since
 
-    def _last_answerable(self, monitor: _Watch) -> float:
-        return max(self._elected_at, monitor.answerable)
+    def _last_answerable_at(self, monitor: _NodeMonitor) -> float:
+        return max(self._elected_at, monitor.answerable_at)
 
     @staticmethod
-    def _note_progress(now: float, monitor: _Watch, ping: Ping, node: Node) -> None:
+    def _note_progress(now: float, monitor: _NodeMonitor, ping: Ping, node: Node) -> None:
         """Mark a node as stalled if its pings show that pongs no longer reach it."""
-        if not monitor.heard or ping.newest_pong > monitor.newest_pong or node.status is NodeStatus.FAILED:
+        if not monitor.has_pinged or ping.newest_pong > monitor.newest_pong or node.status is NodeStatus.FAILED:
             monitor.newest_pong = max(monitor.newest_pong, ping.newest_pong)
-            monitor.pong_at = now
-        elif now - monitor.pong_at > _PONG_STALL:
+            monitor.pong_acknowledged_at = now
+        elif now - monitor.pong_acknowledged_at > _PONG_STALL_SECONDS:
             monitor.stalled = True
 
-    def _find_overdue(self, now: float) -> None:
+    def _mark_hanging_nodes(self, now: float) -> None:
         """Mark the nodes that ping but do not end their runs as stalled, so that their leases expire.
 
         A node that reports that it is still reverting gets extra time to report a failure. If it were declared failed
         earlier, its run would count as interrupted while its fault is still active.
         """
-        for run, since in self._live.values():
-            monitor = self._watches.get(run.node)
+        for run, since in self._live_runs.values():
+            monitor = self._monitors.get(run.node)
             if monitor is None:
                 continue
-            grace_seconds = limits.RUN_OVERDUE
+            grace_seconds = limits.MAX_RUN_OVERRUN
             if str(run.id) in monitor.reverting:
-                grace_seconds += limits.REVERT_GIVE_UP
+                grace_seconds += limits.REVERT_FAILURE_TIMEOUT
             expected_seconds = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds
             if now - since > expected_seconds + grace_seconds:
                 monitor.stalled = True
 
     def _may_answer(self, ping: WaitingPing, node: Node | None) -> bool:
-        monitor = self._watches.get(ping.name)
+        monitor = self._monitors.get(ping.name)
         if node is None or monitor is None or node.status is NodeStatus.FAILED:
             return False
         same_incarnation = monitor.incarnation == ping.incarnation == node.incarnation
-        return same_incarnation and not (monitor.failing or monitor.stalled)
+        return same_incarnation and not (monitor.fenced or monitor.stalled)
 
-    def _due_of(self, now: float, monitor: _Watch, node: Node) -> Command | None:
+    def _due_command(self, now: float, monitor: _NodeMonitor, node: Node) -> Command | None:
         if node.status is NodeStatus.FAILED:
-            return NodeActive(self.term, node.name, node.incarnation) if monitor.returned else None
-        if monitor.failing or now - self._last_answerable(monitor) > limits.FAILURE_AFTER:
-            monitor.failing = True
-            monitor.waiting = 0
+            return NodeActive(self.term, node.name, node.incarnation) if monitor.knows_of_failure else None
+        if monitor.fenced or now - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT:
+            monitor.fenced = True
+            monitor.waiting_seq = 0
             return NodeFailed(self.term, node.name, node.incarnation)
         logged_problems = node.reasons if node.status is NodeStatus.DEGRADED else ()
-        debounced = now - monitor.health_at >= _HEALTH_SETTLE
-        if monitor.heard and not monitor.stalled and monitor.unwell != logged_problems and debounced:
-            monitor.health_at = now
-            return NodeDegraded(self.term, node.name, node.incarnation, list(monitor.unwell))
+        debounced = now - monitor.health_proposed_at >= _HEALTH_DEBOUNCE_SECONDS
+        if monitor.has_pinged and not monitor.stalled and monitor.health_problems != logged_problems and debounced:
+            monitor.health_proposed_at = now
+            return NodeDegraded(self.term, node.name, node.incarnation, list(monitor.health_problems))
         return None
 
 
-def _reasons(problems: Sequence[str]) -> tuple[str, ...]:
+def _normalize_reasons(problems: Sequence[str]) -> tuple[str, ...]:
     """Return health problems in the form that the replicated state stores, so that the two can be compared."""
-    return tuple(sorted({clip(reason, limits.UNWELL_REASON) for reason in problems}))[: limits.UNWELL_REASONS]
+    return tuple(sorted({clip(reason, limits.MAX_DEGRADED_REASON_BYTES) for reason in problems}))[
+        : limits.MAX_DEGRADED_REASONS
+    ]

@@ -27,8 +27,8 @@ class LeaseChange:
 UNCHANGED = LeaseChange()
 
 
-class _Pong(NamedTuple):
-    sent: float
+class _PendingPong(NamedTuple):
+    ping_sent_at: float
     commit_index: int
 
 
@@ -41,14 +41,14 @@ class NodeLease:
     """
 
     def __init__(self) -> None:
-        self._sent: dict[int, float] = {}
-        self._pending: list[_Pong] = []
+        self._ping_sent_at: dict[int, float] = {}
+        self._pending_pongs: list[_PendingPong] = []
         self._seq = 0
         self._newest_pong = 0
-        self._applied = 0
+        self._applied_index = 0
         self._end = 0.0
         self._epoch = 0
-        self._open = False  # An epoch has begun, and its expiry has not been reported yet.
+        self._epoch_is_open = False  # An epoch has begun, and its expiry has not been reported yet.
 
     @property
     def end(self) -> float:
@@ -65,15 +65,15 @@ class NodeLease:
         """The highest sequence number that was answered. The next ping carries it, to show that pongs arrive."""
         return self._newest_pong
 
-    def running(self, now: float) -> bool:
+    def is_valid(self, now: float) -> bool:
         """Return whether the lease is valid now. This is correct even if `check` has not yet reported an expiry."""
-        return self._open and now < self._end
+        return self._epoch_is_open and now < self._end
 
     def ping(self, now: float) -> int:
         """Record a new ping and return its number. Only the last `limits.PINGS_REMEMBERED` can be answered."""
         self._seq += 1
-        self._sent[self._seq] = now
-        self._sent.pop(self._seq - limits.PINGS_REMEMBERED, None)
+        self._ping_sent_at[self._seq] = now
+        self._ping_sent_at.pop(self._seq - limits.MAX_OPEN_PINGS, None)
         return self._seq
 
     def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
@@ -83,12 +83,12 @@ class NodeLease:
         leader's term does not matter either: a deposed leader's pong was confirmed by a quorum before the next
         election, and the new leader waits for a whole lease after that election.
         """
-        sent_at = self._sent.get(seq)
+        sent_at = self._ping_sent_at.get(seq)
         if sent_at is None:
             return self.check(now)
         self._newest_pong = max(self._newest_pong, seq)
-        self._pending.append(_Pong(sent_at, commit_index))
-        del self._pending[: -limits.PONGS_PENDING]
+        self._pending_pongs.append(_PendingPong(sent_at, commit_index))
+        del self._pending_pongs[: -limits.MAX_PENDING_PONGS]
         return self._take_effect(now)
 
     def on_applied(self, applied_index: int, now: float) -> LeaseChange:
@@ -96,28 +96,28 @@ class NodeLease:
 
         A node that lags behind the leader's commit index may have missed a halt, and must not renew its lease.
         """
-        self._applied = max(self._applied, applied_index)
+        self._applied_index = max(self._applied_index, applied_index)
         return self._take_effect(now)
 
     def check(self, now: float) -> LeaseChange:
         """Report an expiry exactly once. Call this at the end of the lease, even if no message arrives."""
-        if self._open and now >= self._end:
-            self._open = False
+        if self._epoch_is_open and now >= self._end:
+            self._epoch_is_open = False
             return LeaseChange(lapsed=self._epoch)
         return UNCHANGED
 
     def _take_effect(self, now: float) -> LeaseChange:
         """Renew the lease with the newest pong whose commit index is applied. An expired lease is never extended."""
         lapsed = self.check(now).lapsed
-        ping_times = [pong.sent for pong in self._pending if pong.commit_index <= self._applied]
+        ping_times = [pong.ping_sent_at for pong in self._pending_pongs if pong.commit_index <= self._applied_index]
         if not ping_times:
             return LeaseChange(lapsed=lapsed)
-        self._pending = [pong for pong in self._pending if pong.commit_index > self._applied]
-        end = max(ping_times) + limits.LEASE
-        if end <= now or (self._open and end <= self._end):
+        self._pending_pongs = [pong for pong in self._pending_pongs if pong.commit_index > self._applied_index]
+        end = max(ping_times) + limits.LEASE_SECONDS
+        if end <= now or (self._epoch_is_open and end <= self._end):
             return LeaseChange(lapsed=lapsed)
-        if not self._open:
-            self._open = True
+        if not self._epoch_is_open:
+            self._epoch_is_open = True
             self._epoch += 1
         self._end = end
         return LeaseChange(renewed=True, lapsed=lapsed)

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 
-class Buckets:
+class FixedBucketHistogram:
     """A Prometheus-style histogram: the number of observations up to each bound, and their sum."""
 
     def __init__(self, bounds: Sequence[float]) -> None:

@@ -19,15 +19,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.model.api.analytics import Factor, HealthScore
+from raftchaos.model.api.analytics import HealthFactor, HealthScore
 
-SICK: Final = 60
+MIN_HEALTHY_SCORE: Final = 60
 """No experiment should start while a health score is below this value."""
-HUNDREDTHS: Final = 100 * 100
+MAX_SCORE_HUNDREDTHS: Final = 100 * 100
 """The maximum score, in hundredths of a point."""
 
 
-SERVES: Final = ("availability", "errors", "latency")
+SERVICE_COMPONENTS: Final = ("availability", "errors", "latency")
 """The components that show whether a service answers. If all are unknown, so is the score, however idle the machine is.
 """
 TOTAL: Final = "total"
@@ -35,15 +35,15 @@ TOTAL: Final = "total"
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class ComponentScale:
     """The linear mapping from a measurement to points: 100 at `good` or better, and 0 at `bad` or worse."""
 
     weight: int
     good: float
     bad: float
-    meaning: str
+    description: str
     """A description of the measurement, for users."""
-    gone: float = math.inf
+    fatal: float = math.inf
     """The measurement at which the overall score reaches 0."""
 
     def points(self, value: float) -> float:
@@ -53,26 +53,30 @@ class Scale:
     def loss(self, value: float, weight: float) -> float:
         """Return the points (0 to 100) that a measurement costs the score, given its share `weight` of all weights."""
         fatal_fraction = (
-            0.0 if math.isinf(self.gone) else min(1.0, max(0.0, (value - self.bad) / (self.gone - self.bad)))
+            0.0 if math.isinf(self.fatal) else min(1.0, max(0.0, (value - self.bad) / (self.fatal - self.bad)))
         )
         return weight * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * fatal_fraction
 
 
-SCALES: Final[Mapping[str, Scale]] = {
-    "availability": Scale(30, 1.0, 0.95, "share of requests that got a complete response, whatever its status", 0.0),
-    "errors": Scale(25, 0.001, 0.10, "share of requests that failed: with an error, or unanswered", 1.0),
-    "latency": Scale(15, 1.2, 5.0, "95th percentile of latency as a multiple of the usual one"),
-    "waiting": Scale(10, 5.0, 30.0, "seconds for which the oldest open request, or every request, has had no response"),
-    "saturation": Scale(10, 0.70, 1.0, "highest use of processor, memory and disk, as a share"),
-    "anomalies": Scale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
-    "revert": Scale(
+COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
+    "availability": ComponentScale(
+        30, 1.0, 0.95, "share of requests that got a complete response, whatever its status", 0.0
+    ),
+    "errors": ComponentScale(25, 0.001, 0.10, "share of requests that failed: with an error, or unanswered", 1.0),
+    "latency": ComponentScale(15, 1.2, 5.0, "95th percentile of latency as a multiple of the usual one"),
+    "waiting": ComponentScale(
+        10, 5.0, 30.0, "seconds for which the oldest open request, or every request, has had no response"
+    ),
+    "saturation": ComponentScale(10, 0.70, 1.0, "highest use of processor, memory and disk, as a share"),
+    "anomalies": ComponentScale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
+    "revert": ComponentScale(
         5, 0.0, 1.0, "share of the faults ended in the last hour that could not be reverted at first, or at all"
     ),
 }
 """The scale of each component, by name. The weights add up to 100."""
 
 
-def score(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
+def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
     """Return the health of `target`, or None if all of its measurements are unknown.
 
     Args:
@@ -83,24 +87,31 @@ def score(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
         KeyError: A component does not exist.
     """
     values = {name: value for name, value in measurements.items() if not math.isnan(value)}
-    total_weight = sum(SCALES[name].weight for name in values)
+    total_weight = sum(COMPONENT_SCALES[name].weight for name in values)
     if not values:
         return None
-    points = {name: SCALES[name].points(value) for name, value in values.items()}
-    raw_losses = {name: SCALES[name].loss(value, SCALES[name].weight / total_weight) for name, value in values.items()}
+    points = {name: COMPONENT_SCALES[name].points(value) for name, value in values.items()}
+    raw_losses = {
+        name: COMPONENT_SCALES[name].loss(value, COMPONENT_SCALES[name].weight / total_weight)
+        for name, value in values.items()
+    }
     rescaling = 100.0 / max(100.0, sum(raw_losses.values()))  # Scale the losses down if they add up to more than 100.
     losses = {name: round(100 * rescaling * loss) for name, loss in raw_losses.items()}
     # Rounding the losses separately could push a score of 0 slightly below 0.
-    excess = max(0, sum(losses.values()) - HUNDREDTHS)
+    excess = max(0, sum(losses.values()) - MAX_SCORE_HUNDREDTHS)
     if excess:
         losses[max(losses, key=lambda name: losses[name])] -= excess
     factors = [
-        Factor(name, values[name], points[name], SCALES[name].weight / total_weight, -losses[name] / 100)
+        HealthFactor(
+            name, values[name], points[name], COMPONENT_SCALES[name].weight / total_weight, -losses[name] / 100
+        )
         for name in values
     ]
     return HealthScore(
         target=target,
-        score=(HUNDREDTHS - sum(losses.values())) / 100 if any(name in values for name in SERVES) else None,
+        score=(MAX_SCORE_HUNDREDTHS - sum(losses.values())) / 100
+        if any(name in values for name in SERVICE_COMPONENTS)
+        else None,
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
-        unknown=tuple(name for name in SCALES if name not in values),
+        unknown=tuple(name for name in COMPONENT_SCALES if name not in values),
     )

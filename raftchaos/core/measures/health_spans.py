@@ -16,15 +16,15 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.core.answers import clip
-from raftchaos.core.measures.cells import Totals, Waiting
-from raftchaos.core.measures.health import SERVES, score
+from raftchaos.core.measures.cells import PendingRequests, RequestTotals
+from raftchaos.core.measures.health import SERVICE_COMPONENTS, compute_health
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.records.record import Count, Text
 
-_HEALTH_TOLD: Final = 120
-_NAMED: Final = 3
-_SLOW: Final = 5.0
+_MAX_EXPLANATION_BYTES: Final = 120
+_MAX_EXPLAINED_FACTORS: Final = 3
+_WAITING_LATENCY_FACTOR: Final = 5.0
 """An open request counts as waiting once it is older than this multiple of the usual latency."""
 
 
@@ -35,7 +35,7 @@ class HealthReading(NamedTuple):
     """The sequence number of the span. It restarts at 1 with the peer, and is 0 until the first span ends."""
     score: Annotated[float, Meta(ge=0, le=100)] | None = None
     """The score from 0 to 100, or None if it is unknown how well the node serves requests."""
-    told: Text = ""
+    explanation: Text = ""
     """The factors that lower the score, or the reason why there is no score, as text for users."""
 
 
@@ -45,12 +45,12 @@ class _Span:
     errors: int = 0
     answered: int = 0
     latencies: LogHistogram = field(default_factory=LogHistogram)
-    waiting: Waiting = field(default_factory=Waiting)
+    waiting: PendingRequests = field(default_factory=PendingRequests)
     """The requests that were pending at the end of the span."""
-    faulty: bool = False
+    fault_active: bool = False
     """Whether a fault was active on the node, which would explain a low score."""
 
-    def add(self, other: Totals | _Span) -> None:
+    def add(self, other: RequestTotals | _Span) -> None:
         """Add the traffic of the period that follows."""
         self.requests += other.requests
         self.errors += other.errors
@@ -59,26 +59,26 @@ class _Span:
         self.waiting = other.waiting
 
     @property
-    def asked(self) -> bool:
+    def has_requests(self) -> bool:
         """Whether any request ended in the span, or was overdue at its end."""
-        return self.requests > 0 or self.waiting.oldest >= limits.REQUEST_LATE
+        return self.requests > 0 or self.waiting.oldest >= limits.LATE_REQUEST_SECONDS
 
 
-class HealthSpans:
+class HealthTracker:
     """The recent spans of one node. The tracker has no clock: its caller ends each span."""
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self._open = _Span()
-        self._closed: deque[_Span] = deque(maxlen=limits.HEALTH_SPANS)
+        self._current = _Span()
+        self._closed: deque[_Span] = deque(maxlen=limits.MAX_HEALTH_SAMPLES)
         self.reading = HealthReading()
         """The report for the newest span that has ended."""
 
-    def add(self, traffic: Totals) -> None:
+    def add(self, traffic: RequestTotals) -> None:
         """Add the traffic that the proxies relayed in one second."""
-        self._open.add(traffic)
+        self._current.add(traffic)
 
-    def close(self, usual_ms: float, other_components: Mapping[str, float], *, fault_active: bool = False) -> None:
+    def close_span(self, usual_ms: float, other_components: Mapping[str, float], *, fault_active: bool = False) -> None:
         """End the current span, and update `reading` with its score.
 
         Args:
@@ -86,15 +86,15 @@ class HealthSpans:
             other_components: The components that the proxies do not measure. NaN or a missing key means unknown.
             fault_active: Whether a fault was active on the node.
         """
-        span = self._open
-        self._open = _Span()
-        span.faulty = fault_active
+        span = self._current
+        self._current = _Span()
+        span.fault_active = fault_active
         self._closed.append(span)
-        health = score(self._node, {**other_components, **self._serving([span], usual_ms)})
+        health = compute_health(self._node, {**other_components, **self._service_components([span], usual_ms)})
         if health is None or health.score is None:
             self.reading = HealthReading(self.reading.number + 1, None, "no request came through its proxies")
         else:
-            self.reading = HealthReading(self.reading.number + 1, health.score, _told(health))
+            self.reading = HealthReading(self.reading.number + 1, health.score, _explain_score(health))
 
     def score(self, usual_ms: float, other_components: Mapping[str, float]) -> HealthScore | None:
         """Return the health over all retained spans, or None if nothing is known.
@@ -102,27 +102,27 @@ class HealthSpans:
         If no request has succeeded in the last two or more spans with requests, only those spans count, because earlier
         successes are out of date.
         """
-        failing = self._last(lambda span: span.requests == span.errors)
-        spans = failing if sum(span.asked for span in failing) > 1 else self._closed
-        return score(self._node, {**other_components, **self._serving(spans, usual_ms)})
+        failing = self._trailing_spans(lambda span: span.requests == span.errors)
+        spans = failing if sum(span.has_requests for span in failing) > 1 else self._closed
+        return compute_health(self._node, {**other_components, **self._service_components(spans, usual_ms)})
 
-    def unexplained(self) -> HealthSpans:
+    def without_faults(self) -> HealthTracker:
         """Return a tracker with only those spans in which no fault was active on the node."""
-        tracker = HealthSpans(self._node)
-        tracker._closed.extend(span for span in self._closed if not span.faulty)
+        tracker = HealthTracker(self._node)
+        tracker._closed.extend(span for span in self._closed if not span.fault_active)
         return tracker
 
-    def _last(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
+    def _trailing_spans(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
         """Return the latest consecutive spans that satisfy `predicate`, newest first.
 
         Spans without requests are trimmed from the old end.
         """
         spans = list(takewhile(predicate, reversed(self._closed)))
-        while spans and not spans[-1].asked:
+        while spans and not spans[-1].has_requests:
             spans.pop()
         return spans
 
-    def _serving(self, spans: Iterable[_Span], usual_ms: float) -> dict[str, float]:
+    def _service_components(self, spans: Iterable[_Span], usual_ms: float) -> dict[str, float]:
         """Return the traffic-based components of the score over `spans`, with NaN for unknown values.
 
         The waiting time always comes from the newest spans, whichever `spans` are given.
@@ -131,11 +131,11 @@ class HealthSpans:
         for span in spans:
             total.add(span)
         oldest = self._closed[-1].waiting.oldest if self._closed else 0.0
-        if oldest * 1000 <= _SLOW * usual_ms:
+        if oldest * 1000 <= _WAITING_LATENCY_FACTOR * usual_ms:
             oldest = 0.0  # The service is slow, but it still answers.
-        if not total.requests and oldest < limits.REQUEST_LATE:
-            return dict.fromkeys((*SERVES, "waiting"), math.nan)
-        unanswered_seconds = limits.HEALTH_SPAN * len(self._last(lambda span: not span.answered))
+        if not total.requests and oldest < limits.LATE_REQUEST_SECONDS:
+            return dict.fromkeys((*SERVICE_COMPONENTS, "waiting"), math.nan)
+        unanswered_seconds = limits.HEALTH_SAMPLE_SECONDS * len(self._trailing_spans(lambda span: not span.answered))
         return {
             # If a request is waiting and none has ended, the service hangs.
             "availability": total.answered / total.requests if total.requests else 0.0,
@@ -145,6 +145,10 @@ class HealthSpans:
         }
 
 
-def _told(health: HealthScore) -> str:
-    descriptions = [f"{factor.component} {factor.impact:+.2f}" for factor in health.factors[:_NAMED] if factor.impact]
-    return clip(", ".join(descriptions), _HEALTH_TOLD)
+def _explain_score(health: HealthScore) -> str:
+    descriptions = [
+        f"{factor.component} {factor.impact:+.2f}"
+        for factor in health.factors[:_MAX_EXPLAINED_FACTORS]
+        if factor.impact
+    ]
+    return clip(", ".join(descriptions), _MAX_EXPLANATION_BYTES)

@@ -13,36 +13,36 @@ from typing import Any, Final, Self
 
 from raftchaos.errors import UsageError
 
-ACCURACY: Final = 0.01
+RELATIVE_ERROR: Final = 0.01
 """The relative error α of a quantile, for values above MIN_VALUE and up to MAX_VALUE."""
-LOWEST: Final = 1e-3
+MIN_VALUE: Final = 1e-3
 """Values up to this one are counted in bucket 0 and reported as 0."""
-HIGHEST: Final = 1e9
+MAX_VALUE: Final = 1e9
 """Larger values are counted as this value."""
-GAMMA: Final = (1 + ACCURACY) / (1 - ACCURACY)
-SCALE: Final = 1 / math.log(GAMMA)
-BUCKETS: Final = math.ceil(math.log(HIGHEST / LOWEST) * SCALE) + 1
+GAMMA: Final = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
+INDEX_SCALE: Final = 1 / math.log(GAMMA)
+BUCKET_COUNT: Final = math.ceil(math.log(MAX_VALUE / MIN_VALUE) * INDEX_SCALE) + 1
 """The number of buckets, which are numbered from 0."""
-COUNT_MOST: Final = 2**53
+MAX_COUNT: Final = 2**53
 """The largest count accepted from another process. JSON and float64 hold integers up to this one exactly."""
-_SHIFT: Final = -math.log(LOWEST) * SCALE
+_INDEX_OFFSET: Final = -math.log(MIN_VALUE) * INDEX_SCALE
 
 
-def bucket_of(value: float) -> int:
+def bucket_index(value: float) -> int:
     """Return the index of the bucket that holds `value`, which must not be NaN."""
-    if value <= LOWEST:
+    if value <= MIN_VALUE:
         return 0
-    if value >= HIGHEST:
-        return BUCKETS - 1
-    return math.ceil(math.log(value) * SCALE + _SHIFT)
+    if value >= MAX_VALUE:
+        return BUCKET_COUNT - 1
+    return math.ceil(math.log(value) * INDEX_SCALE + _INDEX_OFFSET)
 
 
-def value_of(bucket: int) -> float:
+def bucket_value(bucket: int) -> float:
     """Return the value that represents a bucket."""
-    return 0.0 if bucket == 0 else min(2 * LOWEST * GAMMA**bucket / (GAMMA + 1), HIGHEST)
+    return 0.0 if bucket == 0 else min(2 * MIN_VALUE * GAMMA**bucket / (GAMMA + 1), MAX_VALUE)
 
 
-def rank_of(q: float, count: int) -> int:
+def quantile_rank(q: float, count: int) -> int:
     """Return the 1-based rank of the q-quantile among `count` sorted values.
 
     This is the nearest-rank method: type 1 in Hyndman & Fan, "Sample quantiles in statistical packages", 1996.
@@ -61,7 +61,7 @@ class LogHistogram:
 
     def add(self, value: float) -> None:
         """Count one value, which must not be NaN."""
-        bucket = bucket_of(value)
+        bucket = bucket_index(value)
         self.counts[bucket] = self.counts.get(bucket, 0) + 1
 
     def merge(self, other: LogHistogram) -> None:
@@ -83,8 +83,8 @@ class LogHistogram:
         for index_delta, count in zip(pairs, pairs, strict=False):
             bucket += index_delta
             counts[bucket] = counts.get(bucket, 0) + count
-        if bucket >= BUCKETS:
-            raise UsageError(f"found bucket {bucket} of a histogram, expected numbers below {BUCKETS}")
+        if bucket >= BUCKET_COUNT:
+            raise UsageError(f"found bucket {bucket} of a histogram, expected numbers below {BUCKET_COUNT}")
 
     @property
     def count(self) -> int:
@@ -93,20 +93,20 @@ class LogHistogram:
 
     def quantile(self, q: float) -> float:
         """Return the q-quantile (0 ≤ q ≤ 1) with an error of at most 1%, or NaN if the histogram is empty."""
-        remaining = rank_of(q, self.count)
+        remaining = quantile_rank(q, self.count)
         for bucket in sorted(self.counts):
             remaining -= self.counts[bucket]
             if remaining <= 0:
-                return value_of(bucket)
+                return bucket_value(bucket)
         return math.nan
 
-    def at_most(self, bounds: Sequence[float]) -> list[int]:
+    def cumulative_counts(self, bounds: Sequence[float]) -> list[int]:
         """Return the number of values at or below each of the ascending `bounds`, followed by the total count."""
         cumulative = []
         running_count = 0
         remaining_buckets = sorted(self.counts)
         for bound in bounds:
-            while remaining_buckets and value_of(remaining_buckets[0]) <= bound:
+            while remaining_buckets and bucket_value(remaining_buckets[0]) <= bound:
                 running_count += self.counts[remaining_buckets.pop(0)]
             cumulative.append(running_count)
         return [*cumulative, self.count]
@@ -114,9 +114,9 @@ class LogHistogram:
     @property
     def total(self) -> float:
         """The sum of all values, each approximated by the value of its bucket."""
-        return sum(value_of(bucket) * count for bucket, count in self.counts.items())
+        return sum(bucket_value(bucket) * count for bucket, count in self.counts.items())
 
-    def packed(self) -> list[int]:
+    def pack(self) -> list[int]:
         """Return the delta-encoded form: for each bucket in order, its distance from the previous one and its count."""
         numbers: list[int] = []
         previous_bucket = 0
@@ -126,22 +126,24 @@ class LogHistogram:
         return numbers
 
     @staticmethod
-    def from_packed(kind: type, data: Any) -> LogHistogram:
+    def decode_hook(kind: type, data: Any) -> LogHistogram:
         """Call `unpack` with the signature of a msgspec `dec_hook`."""
-        return LogHistogram.unpacked(data)
+        return LogHistogram.unpack(data)
 
     @classmethod
-    def unpacked(cls, data: Any) -> Self:
+    def unpack(cls, data: Any) -> Self:
         """Rebuild a histogram from the packed form that another process sent. Raises UsageError if it is invalid."""
-        if not isinstance(data, list) or len(data) % 2 or len(data) > 2 * BUCKETS:
-            raise UsageError(f"found no histogram, expected a list of at most {2 * BUCKETS} numbers, in pairs")
-        if not all(type(number) is int and 0 <= number <= COUNT_MOST for number in data):
-            raise UsageError(f"found a histogram with other than whole numbers from 0 to {COUNT_MOST}")
+        if not isinstance(data, list) or len(data) % 2 or len(data) > 2 * BUCKET_COUNT:
+            raise UsageError(f"found no histogram, expected a list of at most {2 * BUCKET_COUNT} numbers, in pairs")
+        if not all(type(number) is int and 0 <= number <= MAX_COUNT for number in data):
+            raise UsageError(f"found a histogram with other than whole numbers from 0 to {MAX_COUNT}")
         histogram = cls()
         bucket = 0
         for position in range(0, len(data), 2):
             bucket += data[position]
-            if bucket >= BUCKETS or bucket in histogram.counts:
-                raise UsageError(f"found bucket {bucket} twice or too high, expected rising numbers below {BUCKETS}")
+            if bucket >= BUCKET_COUNT or bucket in histogram.counts:
+                raise UsageError(
+                    f"found bucket {bucket} twice or too high, expected rising numbers below {BUCKET_COUNT}"
+                )
             histogram.counts[bucket] = data[position + 1]
         return histogram

@@ -19,49 +19,49 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Record
 
-_RANGES: Final = 2
+_MAX_REPORTED_RANGES: Final = 2
 
 
-class Kept(Record, frozen=True):
+class WriteAuditRequest(Record, frozen=True):
     """The instruction for a node to audit the writes of a load."""
 
     sends: LoadParameters
     senders: Count
     """The number of nodes that share the load."""
-    due: bool
+    is_due: bool
     """Whether the faults have ended, so that the comparison can begin."""
-    patience: Finite
+    read_timeout_seconds: Finite
     """The time for which the node tries to read the store."""
 
 
-class Writes(Record, frozen=True, array_like=True):
+class WriteSummary(Record, frozen=True, array_like=True):
     """A compact description of some of the writes in a write log."""
 
     count: Count = 0
-    numbers: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_RANGES)] = ()
+    numbers: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_MAX_REPORTED_RANGES)] = ()
     """The first ranges of their sequence numbers, each including both ends."""
     first_ms: Count = 0
     """The time from the opening of the write log until the first of these writes was sent."""
     last_ms: Count = 0
 
 
-class Findings(Record, frozen=True, array_like=True):
+class WriteAuditFindings(Record, frozen=True, array_like=True):
     """The differences between a write log and the store."""
 
-    lost: Writes
+    lost: WriteSummary
     """The writes that were confirmed but are missing."""
-    doubled: Writes
+    doubled: WriteSummary
     """The writes that are stored more than once."""
-    out_of_order: Writes
+    out_of_order: WriteSummary
     """The writes that are stored behind a write that was sent only after they had been confirmed."""
-    unconfirmed: Writes
+    unconfirmed: WriteSummary
     """The writes that failed but are stored nevertheless."""
 
 
-class Tally(Record, frozen=True, array_like=True):
+class WriteAuditStatus(Record, frozen=True, array_like=True):
     """A node's report on a write log, sent at the first confirmed write, when `failure` changes, and at the end."""
 
-    book: Annotated[str, Meta(max_length=limits.NAME)]
+    log_name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     """The name of the write log, and the prefix of its records' names. A restarted process uses a new name."""
     age_ms: Count
     """The time since the write log was opened."""
@@ -71,12 +71,12 @@ class Tally(Record, frozen=True, array_like=True):
     failed: Count = 0
     closed: bool = False
     """Whether this is the final report."""
-    findings: Findings | None = None
+    findings: WriteAuditFindings | None = None
     failure: ProbeFailure | None = None
     """The reason why no write is confirmed yet or, in the final report, why the findings are missing or incomplete."""
 
 
-class Book:
+class WriteLog:
     """The times at which each write of a load was sent and confirmed.
 
     Times are seconds since the log was opened, and writes are numbered from 1. An unconfirmed write has an infinite
@@ -84,37 +84,37 @@ class Book:
     """
 
     def __init__(self) -> None:
-        self._sent = array("d")
-        self._confirmed = array("d")
-        self._open: set[int] = set()
-        self.last = 0
+        self._sent_at = array("d")
+        self._confirmed_at = array("d")
+        self._in_flight: set[int] = set()
+        self.last_number = 0
         """The number of the latest write. Only the first `limits.LEDGER_WRITES` writes are recorded."""
 
-    def begin(self, now: float) -> int:
+    def begin_write(self, now: float) -> int:
         """Record that a write is being sent, and return its number."""
-        self.last += 1
-        if self.last <= limits.LEDGER_WRITES:
-            self._sent.append(now)
-            self._confirmed.append(math.inf)
-            self._open.add(self.last)
-        return self.last
+        self.last_number += 1
+        if self.last_number <= limits.MAX_AUDITED_WRITES:
+            self._sent_at.append(now)
+            self._confirmed_at.append(math.inf)
+            self._in_flight.add(self.last_number)
+        return self.last_number
 
-    def end(self, number: int, now: float, *, confirmed: bool) -> None:
+    def end_write(self, number: int, now: float, *, confirmed: bool) -> None:
         """Record that a write was confirmed or has failed."""
-        self._open.discard(number)
-        if confirmed and number <= len(self._confirmed):
-            self._confirmed[number - 1] = now
+        self._in_flight.discard(number)
+        if confirmed and number <= len(self._confirmed_at):
+            self._confirmed_at[number - 1] = now
 
-    def ended(self, last_number: int) -> bool:
+    def all_ended(self, last_number: int) -> bool:
         """Return whether all writes up to `last_number` have ended."""
-        return all(number > last_number for number in self._open)
+        return all(number > last_number for number in self._in_flight)
 
-    def confirmed(self, last_number: int) -> int:
+    def count_confirmed(self, last_number: int) -> int:
         """Return how many of the writes up to `last_number` were confirmed."""
-        times = self._confirmed[:last_number]
+        times = self._confirmed_at[:last_number]
         return len(times) - times.count(math.inf)
 
-    def compared(self, stored_numbers: Iterable[int], last_number: int, *, ordered: bool) -> Findings:
+    def compare(self, stored_numbers: Iterable[int], last_number: int, *, ordered: bool) -> WriteAuditFindings:
         """Compare the log with the contents of the store.
 
         The order is checked against real time, as in linearizability: concurrent writes may be stored in any order,
@@ -125,35 +125,37 @@ class Book:
             last_number: The last write to compare. All writes up to it must have ended.
             ordered: Whether `stored_numbers` are in the order in which the store wrote them.
         """
-        last_number = min(last_number, len(self._sent))
+        last_number = min(last_number, len(self._sent_at))
         copies = Counter(number for number in stored_numbers if 0 < number <= last_number)
         out_of_order = []
         if ordered:
             latest_sent_at = -math.inf
             # The counter yields each number at the position of its first copy.
             for number in copies:
-                if self._confirmed[number - 1] < latest_sent_at:
+                if self._confirmed_at[number - 1] < latest_sent_at:
                     out_of_order.append(number)
-                latest_sent_at = max(latest_sent_at, self._sent[number - 1])
-        confirmed = (number for number, time in enumerate(self._confirmed[:last_number], 1) if time < math.inf)
-        return Findings(
-            lost=self._writes([number for number in confirmed if number not in copies]),
-            doubled=self._writes(sorted(number for number, count in copies.items() if count > 1)),
-            out_of_order=self._writes(sorted(out_of_order)),
-            unconfirmed=self._writes(sorted(number for number in copies if self._confirmed[number - 1] == math.inf)),
+                latest_sent_at = max(latest_sent_at, self._sent_at[number - 1])
+        confirmed = (number for number, time in enumerate(self._confirmed_at[:last_number], 1) if time < math.inf)
+        return WriteAuditFindings(
+            lost=self._summarize([number for number in confirmed if number not in copies]),
+            doubled=self._summarize(sorted(number for number, count in copies.items() if count > 1)),
+            out_of_order=self._summarize(sorted(out_of_order)),
+            unconfirmed=self._summarize(
+                sorted(number for number in copies if self._confirmed_at[number - 1] == math.inf)
+            ),
         )
 
-    def _writes(self, numbers: Sequence[int]) -> Writes:
+    def _summarize(self, numbers: Sequence[int]) -> WriteSummary:
         if not numbers:
-            return Writes()
+            return WriteSummary()
         ranges = [(numbers[0], numbers[0])]
         for number in numbers[1:]:
             if number == ranges[-1][1] + 1:
                 ranges[-1] = ranges[-1][0], number
-            elif len(ranges) < _RANGES:
+            elif len(ranges) < _MAX_REPORTED_RANGES:
                 ranges.append((number, number))
             else:
                 break
-        first_ms = int(1000 * self._sent[numbers[0] - 1])
-        last_ms = int(1000 * self._sent[numbers[-1] - 1])
-        return Writes(len(numbers), tuple(ranges), first_ms, last_ms)
+        first_ms = int(1000 * self._sent_at[numbers[0] - 1])
+        last_ms = int(1000 * self._sent_at[numbers[-1] - 1])
+        return WriteSummary(len(numbers), tuple(ranges), first_ms, last_ms)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-MINUTE: Final = 60.0
-_REMEMBERED: Final = 1_024
+WINDOW_SECONDS: Final = 60.0
+_MAX_KEYS: Final = 1_024
 
 
-class MinuteCounts:
+class PerMinuteCounter:
     """Counts events per key, such as a client address.
 
     Each key has its own one-minute window, which starts with its first event. When `_MAX_KEYS` is reached, the least
@@ -18,16 +18,16 @@ class MinuteCounts:
     def __init__(self) -> None:
         self._counts: dict[str, tuple[float, int]] = {}
 
-    def note(self, key: str, now: float) -> int:
+    def record(self, key: str, now: float) -> int:
         """Count one event, and return the number of earlier events in the key's current window.
 
         `now` is in seconds of a monotonic clock.
         """
         window_start, count = self._counts.pop(key, (now, 0))
-        if now - window_start >= MINUTE:
+        if now - window_start >= WINDOW_SECONDS:
             window_start = now
             count = 0
-        if len(self._counts) >= _REMEMBERED:
+        if len(self._counts) >= _MAX_KEYS:
             del self._counts[next(iter(self._counts))]
         self._counts[key] = (window_start, count + 1)
         return count

@@ -9,14 +9,14 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.core.measures.histogram import COUNT_MOST, LogHistogram
+from raftchaos.core.measures.histogram import MAX_COUNT, LogHistogram
 from raftchaos.model.api.faults import OperationView
 
-REST: Final = "other"
+OTHER_OPERATIONS: Final = "other"
 """The proxy and name under which operations beyond the limit of distinct names are counted."""
 
-_Count = Annotated[int, Meta(ge=0, le=COUNT_MOST)]
-_Name = Annotated[str, Meta(max_length=limits.EVENT_NAME)]
+_Count = Annotated[int, Meta(ge=0, le=MAX_COUNT)]
+_Name = Annotated[str, Meta(max_length=limits.MAX_EVENT_NAME_LENGTH)]
 
 
 class Operation(NamedTuple):
@@ -39,20 +39,20 @@ class Operation(NamedTuple):
         return OperationView(self.proxy, self.name, self.requests, self.failed, *percentiles)
 
 
-Operations = Annotated[list[Operation], Meta(max_length=limits.OPERATIONS + 1)]
+Operations = Annotated[list[Operation], Meta(max_length=limits.MAX_OPERATION_NAMES + 1)]
 
 
-def together(*sources: Iterable[Operation]) -> list[Operation]:
+def merge_operations(*sources: Iterable[Operation]) -> list[Operation]:
     """Add up the operations that have the same proxy and name, without modifying the inputs.
 
     The first `limits.OPERATIONS` names stay distinct, and later ones are counted as OTHER_OPERATIONS. A running total
     therefore keeps its names if it is passed first.
     """
     sums: dict[tuple[str, str], Operation] = {}
-    overflow_key = REST, REST
+    overflow_key = OTHER_OPERATIONS, OTHER_OPERATIONS
     for operation in chain.from_iterable(sources):
         key = operation.proxy, operation.name
-        if key not in sums and len(sums) - (overflow_key in sums) >= limits.OPERATIONS:
+        if key not in sums and len(sums) - (overflow_key in sums) >= limits.MAX_OPERATION_NAMES:
             key = overflow_key
         total = sums.get(key) or Operation(*key, 0, 0, LogHistogram())
         total.latencies.merge(operation.latencies)
@@ -62,6 +62,6 @@ def together(*sources: Iterable[Operation]) -> list[Operation]:
     return list(sums.values())
 
 
-def busiest(operations: Iterable[Operation]) -> list[Operation]:
+def sort_by_requests(operations: Iterable[Operation]) -> list[Operation]:
     """Return the operations in descending order of their number of requests."""
     return sorted(operations, key=lambda operation: (-operation.requests, operation.proxy, operation.name))

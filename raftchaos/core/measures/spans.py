@@ -7,13 +7,13 @@ from collections.abc import Iterable
 from raftchaos.model.parameters import Pulse
 from raftchaos.model.resolved import ResolvedStep
 
-Window = tuple[int, int]
+Interval = tuple[int, int]
 """The start and end of an interval in which a fault was active, in milliseconds."""
 
 
-def apart(intervals: Iterable[Window]) -> tuple[Window, ...]:
+def merge_intervals(intervals: Iterable[Interval]) -> tuple[Interval, ...]:
     """Merge intervals that overlap or touch, and return them in ascending order."""
-    merged: list[Window] = []
+    merged: list[Interval] = []
     for on_ms, off_ms in sorted(intervals):
         if merged and on_ms <= merged[-1][1]:
             merged[-1] = merged[-1][0], max(off_ms, merged[-1][1])
@@ -26,7 +26,7 @@ def active_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
     """Return how long a fault with this pulse was active within the first `elapsed_ms` of its run."""
     if pulse is None:
         return elapsed_ms
-    delay, active, dormant = beat_of(pulse)
+    delay, active, dormant = pulse_timing_ms(pulse)
     cycles, remainder = divmod(max(0, elapsed_ms - delay), active + dormant)
     return cycles * active + min(remainder, active)
 
@@ -35,7 +35,7 @@ def dormant_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
     """Return how long a pulsed fault has been dormant after `elapsed_ms`, or 0 if it was never active."""
     if pulse is None:
         return 0
-    delay, active, dormant = beat_of(pulse)
+    delay, active, dormant = pulse_timing_ms(pulse)
     if elapsed_ms <= delay:
         return 0
     # The position runs from 1 to the cycle's length, so that the end of a cycle still belongs to that cycle.
@@ -43,12 +43,12 @@ def dormant_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
     return max(0, position_in_cycle - active)
 
 
-def pulse_of(step: ResolvedStep) -> Pulse | None:
+def common_pulse(step: ResolvedStep) -> Pulse | None:
     """Return the pulse that all faults of a step share, or None if they differ or have no pulse."""
     pulses = [fault.common.pulse for fault in step.faults]
     return pulses[0] if all(pulse == pulses[0] for pulse in pulses) else None
 
 
-def beat_of(pulse: Pulse) -> tuple[int, int, int]:
+def pulse_timing_ms(pulse: Pulse) -> tuple[int, int, int]:
     """Return a pulse's initial delay, active time and dormant time, in milliseconds."""
     return int(1000 * pulse.initial_delay_seconds), int(1000 * pulse.active_seconds), int(1000 * pulse.dormant_seconds)

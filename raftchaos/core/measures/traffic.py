@@ -22,7 +22,7 @@ def status_class(status: int) -> str:
     return STATUSES[index] if 0 <= index < len(STATUSES) - 1 else BROKEN
 
 
-class Traffic(Struct):
+class TrafficTotals(Struct):
     """Cumulative traffic counters. Only `oldest` can decrease. Latencies are in milliseconds."""
 
     requests: dict[str, int] = field(default_factory=lambda: dict.fromkeys(STATUSES, 0))
@@ -41,12 +41,12 @@ class Traffic(Struct):
     operations: Operations = field(default_factory=list)
     """Statistics of commands and queries, by proxy and name."""
 
-    def packed(self) -> dict[str, Any]:
+    def to_builtins(self) -> dict[str, Any]:
         """Convert the totals to built-in types, to send them to another process."""
-        fields: dict[str, Any] = msgspec.to_builtins(self, enc_hook=LogHistogram.packed)
+        fields: dict[str, Any] = msgspec.to_builtins(self, enc_hook=LogHistogram.pack)
         return fields
 
     @classmethod
-    def unpacked(cls, data: Mapping[str, Any]) -> Self:
+    def from_builtins(cls, data: Mapping[str, Any]) -> Self:
         """Rebuild the totals from the result of `to_builtins`."""
-        return msgspec.convert(data, cls, dec_hook=LogHistogram.from_packed)
+        return msgspec.convert(data, cls, dec_hook=LogHistogram.decode_hook)

@@ -5,15 +5,16 @@ A condition is evaluated once, when the step is planned. Later leaders read the 
 
 from __future__ import annotations
 
-from raftchaos.core.judging.steady_state import Judge
-from raftchaos.core.judging.verdict import touched
+from raftchaos.core.judging.steady_state import Evaluator
+from raftchaos.core.judging.verdict import effect_count
 from raftchaos.core.planning.estimate import step_status
 from raftchaos.core.progress import Progress
-from raftchaos.model.conditions import StepSeen, holds
-from raftchaos.model.judged import ProbeSeen
+from raftchaos.model.conditions import EarlierStep
+from raftchaos.model.conditions import evaluate_condition as holds
+from raftchaos.model.judged import StoredProbeSummary
 
 
-def takes_place(progress: Progress, step: int, evaluator: Judge) -> bool | None:
+def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> bool | None:
     """Return whether a step should run, or None if that cannot be decided yet.
 
     Raises:
@@ -23,20 +24,20 @@ def takes_place(progress: Progress, step: int, evaluator: Judge) -> bool | None:
     when = orchestration.steps[step].when
     if when is None:
         return True
-    earlier_result = progress.takes_place(when.of)
+    earlier_result = progress.condition_held(when.of)
     if earlier_result is not None:
         return earlier_result is when.holds
-    if when.of != step or not evaluator.heard(progress.off_ms):
+    if when.of != step or not evaluator.has_samples_until(progress.last_ended_ms):
         return None
-    earlier_steps = [_seen(progress, index) for index in range(step)]
-    probes = {probe.name: ProbeSeen(probe.name) for probe in orchestration.steady_state}
-    probes |= {probe.name: probe for probe in evaluator.judged(progress.task).probes}
+    earlier_steps = [_step_result(progress, index) for index in range(step)]
+    probes = {probe.name: StoredProbeSummary(probe.name) for probe in orchestration.steady_state}
+    probes |= {probe.name: probe for probe in evaluator.evaluate(progress.task).probes}
     return holds(when.expression, orchestration.variables, earlier_steps, probes.values())
 
 
-def _seen(progress: Progress, index: int) -> StepSeen:
+def _step_result(progress: Progress, index: int) -> EarlierStep:
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if (run.id.iteration, run.id.step) == (progress.iteration, index)]
-    slot_states = [progress.state(index, slot) for slot_step, slot in progress.begun if slot_step == index]
-    touched_count = sum(touched(runs, fault) for fault in range(len(step.faults)))
-    return StepSeen(step.name, str(step_status(slot_states, len(slot_states))), touched_count)
+    slot_states = [progress.state(index, slot) for slot_step, slot in progress.started_slots if slot_step == index]
+    touched_count = sum(effect_count(runs, fault) for fault in range(len(step.faults)))
+    return EarlierStep(step.name, str(step_status(slot_states, len(slot_states))), touched_count)

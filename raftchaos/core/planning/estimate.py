@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftchaos.core.progress import FAILING, UNSETTLED, Progress, SlotState, slots
+from raftchaos.core.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
 from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
@@ -26,20 +26,20 @@ class StepStatus(StrEnum):
     SKIPPED = "skipped"
 
 
-class Overview(NamedTuple):
+class ProgressEstimate(NamedTuple):
     """The progress of a task and the status of its steps."""
 
-    share: float
+    fraction: float
     """The completed part of the task, from 0 to 1, with steps weighted by their duration."""
     steps: tuple[StepStatus, ...]
 
 
-def share_behind(task: Task, runs: Iterable[Run], now_ms: int) -> float:
+def completed_fraction(task: Task, runs: Iterable[Run], now_ms: int) -> float:
     """Return the completed part of a task, from 0 to 1."""
-    return overview(task, runs, now_ms).share
+    return estimate_progress(task, runs, now_ms).fraction
 
 
-def overview(task: Task, runs: Iterable[Run], now_ms: int) -> Overview:
+def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressEstimate:
     """Estimate a task's progress from its runs, and the status of each step in the current iteration.
 
     Only slots that have runs are visited, so the cost grows with the number of runs.
@@ -52,10 +52,12 @@ def overview(task: Task, runs: Iterable[Run], now_ms: int) -> Overview:
     ]
     completed_weight = 0.0
     states: list[list[SlotState]] = [[] for _ in weights]
-    for index, slot in progress.begun:
+    for index, slot in progress.started_slots:
         state = progress.state(index, slot)
         states[index].append(state)
-        completed_weight += weights[index] * _share(state, progress.attempts(index, slot), now_ms) / slot_counts[index]
+        completed_weight += (
+            weights[index] * _slot_fraction(state, progress.attempts(index, slot), now_ms) / slot_counts[index]
+        )
     completed_iterations = progress.iteration - 1
     fraction = (
         (completed_iterations + min(completed_weight / sum(weights), 1.0)) / task.iterations if task.targets else 1.0
@@ -64,16 +66,16 @@ def overview(task: Task, runs: Iterable[Run], now_ms: int) -> Overview:
     # Most explorations end long before their deadline.
     if findings.remaining_seconds is not None and findings.seconds:
         fraction = max(fraction, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
-    return Overview(fraction, tuple(map(step_status, states, slot_counts)))
+    return ProgressEstimate(fraction, tuple(map(step_status, states, slot_counts)))
 
 
 def step_status(states: Sequence[SlotState], slot_count: int) -> StepStatus:
     """Return a step's status, given the states of its started slots and its total number of slots."""
     if not states:
         return StepStatus.WAITING
-    if not FAILING.isdisjoint(states):
+    if not FAILING_STATES.isdisjoint(states):
         return StepStatus.FAILED
-    if len(states) < slot_count or not UNSETTLED.isdisjoint(states):
+    if len(states) < slot_count or not UNSETTLED_STATES.isdisjoint(states):
         return StepStatus.RUNNING
     return StepStatus.SUCCEEDED if SlotState.SUCCEEDED in states else StepStatus.SKIPPED
 
@@ -89,9 +91,9 @@ def current_step(task: Task, runs: Iterable[Run]) -> int:
     return max(open_steps or [run.id.step for run in iteration_runs], default=-1) + 1
 
 
-def _share(state: SlotState, attempts: Sequence[Run], now_ms: int) -> float:
+def _slot_fraction(state: SlotState, attempts: Sequence[Run], now_ms: int) -> float:
     """Return the completed part of a slot. A new attempt continues after a pause, and otherwise starts over."""
-    if state not in UNSETTLED:
+    if state not in UNSETTLED_STATES:
         return 1.0
     if state is SlotState.EMPTY:
         return 0.0

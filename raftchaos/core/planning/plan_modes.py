@@ -25,63 +25,63 @@ from raftchaos.core.commands import (
 from raftchaos.core.exploring import one_by_one
 from raftchaos.core.exploring.nodes import entry_is_gone
 from raftchaos.core.judging import search
-from raftchaos.core.judging.recovery import WATCHED
-from raftchaos.core.judging.steady_state import Judge
+from raftchaos.core.judging.recovery import CONFIRMATION_SECONDS
+from raftchaos.core.judging.steady_state import Evaluator
 from raftchaos.core.judging.verdict import first_failure, step_failure
-from raftchaos.core.planning.conditions import takes_place
-from raftchaos.core.progress import FAILING, UNSETTLED, Progress, SlotState, slots
+from raftchaos.core.planning.conditions import evaluate_condition
+from raftchaos.core.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.problems import WrongExpression
+from raftchaos.model.problems import ExpressionError
 from raftchaos.model.reasons.execution import ConditionNotEvaluated
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import Claim, Phase, ResolvedStep
+from raftchaos.model.resolved import AssertionKind, ProbePhase, ResolvedStep
 from raftchaos.model.runs import ANY_NODE
 from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
-from raftchaos.records.record import INTEGER
+from raftchaos.records.record import MAX_INT64
 
 
 @dataclass(slots=True)
-class Round:
+class PlanningRound:
     """The inputs of one round of planning."""
 
     state: ClusterState
     now_ms: int
-    load: dict[str, int] = field(default_factory=dict)
+    runs_per_node: dict[str, int] = field(default_factory=dict)
     """The number of runs on each node, including those planned in this round."""
-    judge: Judge = field(default_factory=Judge)
+    evaluator: Evaluator = field(default_factory=Evaluator)
     """The leader's evaluation of the tasks' services."""
 
 
-def next_commands(round_: Round, progress: Progress) -> list[Command]:
+def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Return the next commands for a running task, or an empty list while it waits.
 
     An iteration with a failure is the last one. So is a rollout stage that the service is not known to have survived.
     """
     task = progress.task
     if task.orchestration.explore is not None:
-        if task.orchestration.one_by_one:
-            return _one_by_one(round_, progress)
-        return _searching(round_, progress)
-    commands = _MODES[task.orchestration.mode](round_, progress)
+        if task.orchestration.is_sequential_exploration:
+            return _plan_sequential_exploration(round_, progress)
+        return _plan_exploration(round_, progress)
+    commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
     if commands is not None:
         return commands
     stage_is_inconclusive = task.orchestration.rollout is not None and bool(task.judged.unknown)
     if progress.iteration == task.iterations or stage_is_inconclusive or first_failure(progress):
-        return finish(round_, progress)
-    if not _held(round_, progress):
+        return plan_finish(round_, progress)
+    if not _rollout_may_advance(round_, progress):
         return []
-    return _MODES[task.orchestration.mode](round_, progress.at(progress.iteration + 1)) or []
+    return _MODE_PLANNERS[task.orchestration.mode](round_, progress.for_iteration(progress.iteration + 1)) or []
 
 
-def _searching(round_: Round, progress: Progress) -> list[Command]:
+def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Give each target a run whenever it can take one, until the exploration is over."""
     task = progress.task
     nodes = round_.state.nodes
     if task.searched.over:
-        return finish(round_, progress)
-    if task.searched.findings.ending or (task.touched and round_.now_ms >= task.deadline_ms):
-        return [EndSearch(round_.state.term, task.id, reasons.SEARCHED)]
+        return plan_finish(round_, progress)
+    if task.searched.findings.ending or (task.may_have_injected and round_.now_ms >= task.deadline_ms):
+        return [EndSearch(round_.state.term, task.id, reasons.EXPLORATION_ENDED)]
     if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
         return [EndSearch(round_.state.term, task.id, reasons.NO_ENTRY)]
     due = [
@@ -89,39 +89,45 @@ def _searching(round_: Round, progress: Progress) -> list[Command]:
         for name, state in progress.states(0).items()
         if state in (SlotState.EMPTY, SlotState.AGAIN) and name in nodes and nodes[name].schedulable
     ]
-    return _plan(round_, progress, due) if due else []
+    return _plan_attempts(round_, progress, due) if due else []
 
 
-def _one_by_one(round_: Round, progress: Progress) -> list[Command]:
+def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Apply one set of faults after another to all requests, until the deadline or the failure budget is reached."""
     task = progress.task
     exploration = progress.task.orchestration.explore
     assert exploration is not None
-    if task.searched.over or next(one_by_one.order(progress), None) is None:
-        return finish(round_, progress)
-    if task.touched and round_.now_ms >= task.deadline_ms:
-        return [EndSearch(round_.state.term, task.id, reasons.SEARCHED)]
-    failed_requests = max(round_.judge.failed(task), task.searched.findings.failed) if task.touched else 0
+    if task.searched.over or next(one_by_one.remaining_steps(progress), None) is None:
+        return plan_finish(round_, progress)
+    if task.may_have_injected and round_.now_ms >= task.deadline_ms:
+        return [EndSearch(round_.state.term, task.id, reasons.EXPLORATION_ENDED)]
+    failed_requests = (
+        max(round_.evaluator.failed_requests(task), task.searched.findings.failed) if task.may_have_injected else 0
+    )
     if failed_requests >= exploration.failures_at_most:
-        return [EndSearch(round_.state.term, task.id, reasons.SPENT)]
-    return _parallel(round_, progress) or []
+        return [EndSearch(round_.state.term, task.id, reasons.FAILURE_BUDGET_SPENT)]
+    return _plan_parallel(round_, progress) or []
 
 
-def _held(round_: Round, progress: Progress) -> bool:
+def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
     """Return whether the hold time has passed and the service is known to be healthy.
 
     The hold time restarts after a pause, during which the service was not observed.
     """
     rollout = progress.task.orchestration.rollout
-    evaluator = round_.judge
+    evaluator = round_.evaluator
     if rollout is None:
         return True
-    since_ms = max(progress.off_ms, progress.task.resting_ms)
+    since_ms = max(progress.last_ended_ms, progress.task.resting_ms)
     hold_is_over = round_.now_ms - since_ms >= rollout.hold_seconds * 1000
-    return hold_is_over and evaluator.heard(progress.off_ms) and not evaluator.judgement(progress.task).waits
+    return (
+        hold_is_over
+        and evaluator.has_samples_until(progress.last_ended_ms)
+        and not evaluator.assess_health(progress.task).wait_reason
+    )
 
 
-def unable(nodes: Mapping[str, Node], name: str) -> str:
+def skip_reason(nodes: Mapping[str, Node], name: str) -> str:
     """Return why a run on this node certainly cannot take place, or an empty string.
 
     A degraded node has no such reason, because it may soon recover.
@@ -134,32 +140,36 @@ def unable(nodes: Mapping[str, Node], name: str) -> str:
     return reasons.NODE_FAILED if node.status is NodeStatus.FAILED else ""
 
 
-def _parallel(round_: Round, progress: Progress) -> list[Command] | None:
+def _plan_parallel(round_: PlanningRound, progress: Progress) -> list[Command] | None:
     """Run each step on all targets at once. The next step begins when all of them have ended."""
-    return _steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}))
+    return _plan_steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}))
 
 
-def _leader_assigned(round_: Round, progress: Progress) -> list[Command] | None:
+def _plan_leader_assigned(round_: PlanningRound, progress: Progress) -> list[Command] | None:
     """Assign each step to the least loaded capable node, and to another one if that node is lost."""
-    return _steps(round_, progress, lambda step, slot: _least_loaded(round_, progress, step, slot), FAILING)
+    return _plan_steps(
+        round_, progress, lambda step, slot: _least_loaded_node(round_, progress, step, slot), FAILING_STATES
+    )
 
 
-def _peer_to_peer(round_: Round, progress: Progress) -> list[Command] | None:
+def _plan_peer_to_peer(round_: PlanningRound, progress: Progress) -> list[Command] | None:
     """Offer each step to all nodes, which request it themselves."""
-    return _steps(round_, progress, lambda _step, _slot: ANY_NODE, FAILING)
+    return _plan_steps(round_, progress, lambda _step, _slot: ANY_NODE, FAILING_STATES)
 
 
-def _sequential(round_: Round, progress: Progress) -> list[Command] | None:
+def _plan_sequential(round_: PlanningRound, progress: Progress) -> list[Command] | None:
     """Run all steps on one node at a time, in name order. The steps of a lost node are not reassigned."""
     for node in progress.task.targets:
-        commands = _steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}), only_node=node)
+        commands = _plan_steps(
+            round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}), only_node=node
+        )
         if commands is not None:
             return commands
     return None
 
 
-def _steps(
-    round_: Round,
+def _plan_steps(
+    round_: PlanningRound,
     progress: Progress,
     node_for: Callable[[int, str], str],
     fatal_states: frozenset[SlotState],
@@ -177,12 +187,14 @@ def _steps(
     """
     orchestration = progress.task.orchestration
     concurrent = orchestration.steps_in_parallel
-    step_order = one_by_one.order(progress) if orchestration.one_by_one else search.order(progress)
+    step_order = (
+        one_by_one.remaining_steps(progress) if orchestration.is_sequential_exploration else search.step_order(progress)
+    )
     commands: list[Command] = []
     has_unsettled_steps = False
     for index in step_order:
         states = {slot: progress.state(index, slot) for slot in _step_slots(progress, index, only_node)}
-        wind_down = _stop(round_, progress, index, states, fatal_states)
+        wind_down = _wind_down_if_failed(round_, progress, index, states, fatal_states)
         if wind_down:
             return wind_down
         due_slots = [
@@ -192,11 +204,17 @@ def _steps(
         ]
         if due_slots:
             has_started = any(state is not SlotState.EMPTY for state in states.values())
-            will_be_skipped = only_node and unable(round_.state.nodes, only_node)
-            origin_ms = _began_ms(progress, index, only_node) if concurrent and not has_started else progress.off_ms
+            will_be_skipped = only_node and skip_reason(round_.state.nodes, only_node)
+            origin_ms = (
+                _delay_origin_ms(progress, index, only_node)
+                if concurrent and not has_started
+                else progress.last_ended_ms
+            )
             if has_started or will_be_skipped or _delay_is_over(round_, progress, index, origin_ms):
-                commands += _plan(round_, progress, [(index, slot, node_for(index, slot)) for slot in due_slots])
-        is_unsettled = not UNSETTLED.isdisjoint(states.values())
+                commands += _plan_attempts(
+                    round_, progress, [(index, slot, node_for(index, slot)) for slot in due_slots]
+                )
+        is_unsettled = not UNSETTLED_STATES.isdisjoint(states.values())
         has_unsettled_steps = has_unsettled_steps or is_unsettled
         if concurrent:
             continue
@@ -211,7 +229,7 @@ def _step_slots(progress: Progress, step: int, only_node: str) -> list[str]:
     return [slot for slot in slots(progress.task, step, progress.iteration) if only_node in ("", slot)]
 
 
-def _began_ms(progress: Progress, step: int, only_node: str) -> int:
+def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
     """Return the time from which a step's delay counts when steps run concurrently.
 
     Concurrent steps keep their relative offsets even if one of them was held up. Each run that started a step, or
@@ -226,10 +244,10 @@ def _began_ms(progress: Progress, step: int, only_node: str) -> int:
         is_unconditional = other.when is None
         is_earlier = other.delay_before_seconds < steps[step].delay_before_seconds
         if other_slots and not attempts_by_slot and is_unconditional and is_earlier:
-            return INTEGER
+            return MAX_INT64
         retrying_slots = (slot for slot in other_slots if progress.state(index, slot) is SlotState.AGAIN)
         if any(progress.attempts(index, slot)[-1].reason == reasons.PAUSED for slot in retrying_slots):
-            return INTEGER
+            return MAX_INT64
         anchor_runs = [
             run for runs in attempts_by_slot for previous, run in pairwise(runs) if previous.reason == reasons.PAUSED
         ]
@@ -237,19 +255,23 @@ def _began_ms(progress: Progress, step: int, only_node: str) -> int:
             anchor_runs.append(min((runs[0] for runs in attempts_by_slot), key=lambda run: run.planned_ms))
         end_offset_seconds = other.delay_before_seconds + other.duration_seconds
         origins_ms += [run.planned_ms - int(1000 * (end_offset_seconds - run.duration_seconds)) for run in anchor_runs]
-    return max(origins_ms, default=progress.off_ms)
+    return max(origins_ms, default=progress.last_ended_ms)
 
 
-_MODES: dict[CoordinationMode, Callable[[Round, Progress], list[Command] | None]] = {
-    CoordinationMode.PARALLEL: _parallel,
-    CoordinationMode.SEQUENTIAL: _sequential,
-    CoordinationMode.LEADER_ASSIGNED: _leader_assigned,
-    CoordinationMode.PEER_TO_PEER: _peer_to_peer,
+_MODE_PLANNERS: dict[CoordinationMode, Callable[[PlanningRound, Progress], list[Command] | None]] = {
+    CoordinationMode.PARALLEL: _plan_parallel,
+    CoordinationMode.SEQUENTIAL: _plan_sequential,
+    CoordinationMode.LEADER_ASSIGNED: _plan_leader_assigned,
+    CoordinationMode.PEER_TO_PEER: _plan_peer_to_peer,
 }
 
 
-def _stop(
-    round_: Round, progress: Progress, step: int, states: Mapping[str, SlotState], fatal_states: frozenset[SlotState]
+def _wind_down_if_failed(
+    round_: PlanningRound,
+    progress: Progress,
+    step: int,
+    states: Mapping[str, SlotState],
+    fatal_states: frozenset[SlotState],
 ) -> list[Command]:
     """Return the command that fails the task if a slot is in a fatal state, and otherwise nothing."""
     task = progress.task
@@ -263,7 +285,7 @@ def _stop(
     return []
 
 
-def finish(round_: Round, progress: Progress) -> list[Command]:
+def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Return the commands that finish a task that starts no more runs, once its runs have ended.
 
     If faults were active and the task checks the service afterward, it first waits for the recovery.
@@ -273,23 +295,23 @@ def finish(round_: Round, progress: Progress) -> list[Command]:
     if not progress.all_ended:
         return []
     if task.status is TaskStatus.RECOVERING:
-        recovery_is_decided = round_.judge.judgement(task).over
-        return [FinishTask(term, task.id, round_.judge.judged(task))] if recovery_is_decided else []
-    needs_evaluation = task.touched and not task.recovering_ms and task.final in (None, TaskStatus.ABORTED)
-    if needs_evaluation and not round_.judge.heard(progress.off_ms):
+        recovery_is_decided = round_.evaluator.assess_health(task).is_decided
+        return [FinishTask(term, task.id, round_.evaluator.evaluate(task))] if recovery_is_decided else []
+    needs_evaluation = task.may_have_injected and not task.recovering_ms and task.final in (None, TaskStatus.ABORTED)
+    if needs_evaluation and not round_.evaluator.has_samples_until(progress.last_ended_ms):
         return []  # The verdict needs all samples up to the end of the last fault.
     may_watch_recovery = needs_evaluation and not round_.state.halted
     orchestration = task.orchestration
-    has_recovery_probes = any(Phase.AFTER in probe.during for probe in orchestration.steady_state)
+    has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in orchestration.steady_state)
     has_late_assertions = any(
-        assertion.claim in (Claim.ANOMALIES, Claim.LEDGER) for assertion in orchestration.assertions
+        assertion.claim in (AssertionKind.ANOMALIES, AssertionKind.LEDGER) for assertion in orchestration.assertions
     )
     if may_watch_recovery and (has_recovery_probes or has_late_assertions):
-        return [WatchRecovery(term, task.id, round_.judge.judged(task))]
-    return [FinishTask(term, task.id, round_.judge.judged(task))]
+        return [WatchRecovery(term, task.id, round_.evaluator.evaluate(task))]
+    return [FinishTask(term, task.id, round_.evaluator.evaluate(task))]
 
 
-def _waits_for_health(round_: Round, progress: Progress, step: int) -> bool:
+def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:
     """Return whether a step has to wait until the service is known to be healthy.
 
     A concurrent step does not wait while a fault that it is meant to overlap is in effect, and a one-shot fault stays
@@ -299,18 +321,20 @@ def _waits_for_health(round_: Round, progress: Progress, step: int) -> bool:
     steps = progress.task.orchestration.steps
     iteration_runs = [run for run in progress.runs if run.id.iteration == progress.iteration]
     lingering_one_shots = (
-        not steps[run.id.step].lasts and round_.now_ms - run.ended_ms < 1000 * WATCHED
+        not steps[run.id.step].runs_full_duration and round_.now_ms - run.ended_ms < 1000 * CONFIRMATION_SECONDS
         for run in iteration_runs
         if run.active_ms and run.id.step != step
     )
     if task.orchestration.steps_in_parallel and (any(run.live for run in iteration_runs) or any(lingering_one_shots)):
         return False
-    health = round_.judge.judgement(task)
+    health = round_.evaluator.assess_health(task)
     was_retargeted = any(run.id.step == step and run.reason == reasons.REPLACED for run in iteration_runs)
-    return (health.ill and not was_retargeted) or bool(health.waits and (task.resting_ms or not task.touched))
+    return (health.awaits_recovery and not was_retargeted) or bool(
+        health.wait_reason and (task.resting_ms or not task.may_have_injected)
+    )
 
 
-def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
+def _plan_attempts(round_: PlanningRound, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
     """Plan the next attempts of one step's slots, each given as (step, slot, node).
 
     A run that its node certainly cannot take is planned and immediately skipped, so that the report covers every node.
@@ -321,15 +345,15 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     task = progress.task
     if _waits_for_health(round_, progress, due[0][0]):
         return []
-    if progress.seeks_pods:
+    if progress.needs_pod_lookup:
         return []
     try:
-        should_run = takes_place(progress, due[0][0], round_.judge)
-    except WrongExpression as error:
+        should_run = evaluate_condition(progress, due[0][0], round_.evaluator)
+    except ExpressionError as error:
         failure = ConditionNotEvaluated(task.orchestration.steps[due[0][0]].name, str(error))
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure)
         return [WindDownTask(term, task.id, str(TaskStatus.FAILED), explanation)]
-    if should_run is None or (not should_run and _may_still_hold(round_, progress, due[0][0])):
+    if should_run is None or (not should_run and _waits_for_condition(round_, progress, due[0][0])):
         return []
     planned: list[tuple[str, float]] = []
     omitted: list[tuple[str, float]] = []
@@ -337,13 +361,13 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for step, slot, node in due:
         run, seconds = progress.next_run(step, slot, node)
-        if _has_no_part(task.orchestration.steps[step], round_.state.nodes.get(node)):
+        if _is_uninvolved(task.orchestration.steps[step], round_.state.nodes.get(node)):
             omitted.append((str(run), seconds))
             continue
         planned.append((str(run), seconds))
         if node != ANY_NODE:
-            round_.load[node] = round_.load.get(node, 0) + 1
-        reason = "" if is_leader_assigned or node == ANY_NODE else unable(round_.state.nodes, node)
+            round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
+        reason = "" if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
         if reason:
             skip_commands.append(SkipRun(term, str(run), reason))
     if not should_run:
@@ -357,29 +381,29 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     return commands
 
 
-def _has_no_part(step: ResolvedStep, node: Node | None) -> bool:
+def _is_uninvolved(step: ResolvedStep, node: Node | None) -> bool:
     """Return whether all proxies of an exploration's set of faults are on other nodes."""
-    return node is not None and all(step.is_elsewhere(fault, node.proxies) for fault in step.faults)
+    return node is not None and all(step.is_left_to_other_nodes(fault, node.proxies) for fault in step.faults)
 
 
-def _may_still_hold(round_: Round, progress: Progress, step: int) -> bool:
+def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -> bool:
     """Return whether a step whose condition is false still has time to wait for it to become true."""
     task = progress.task
     step_spec = progress.task.orchestration.steps[step]
-    if step_spec.when is None or not step_spec.when.holds or progress.takes_place(step_spec.when.of) is not None:
+    if step_spec.when is None or not step_spec.when.holds or progress.condition_held(step_spec.when.of) is not None:
         return False
-    since_ms = progress.off_ms or task.approved_ms or task.submitted_ms
+    since_ms = progress.last_ended_ms or task.approved_ms or task.submitted_ms
     return round_.now_ms - since_ms < (step_spec.delay_before_seconds + step_spec.when.wait_seconds) * 1000
 
 
-def _delay_is_over(round_: Round, progress: Progress, step: int, origin_ms: int) -> bool:
+def _delay_is_over(round_: PlanningRound, progress: Progress, step: int, origin_ms: int) -> bool:
     """Return whether the step's delay has passed since `origin_ms` or, if that is 0, since the task could begin."""
     task = progress.task
     delay = task.orchestration.steps[step].delay_before_seconds
     return delay <= 0 or round_.now_ms - (origin_ms or task.approved_ms or task.submitted_ms) >= delay * 1000
 
 
-def _least_loaded(round_: Round, progress: Progress, step: int, slot: str) -> str:
+def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slot: str) -> str:
     """Choose the node for a step in leaderAssigned.
 
     A run whose target was replaced stays on its node. Otherwise the choice avoids nodes that found no target, in this
@@ -389,7 +413,9 @@ def _least_loaded(round_: Round, progress: Progress, step: int, slot: str) -> st
     task = progress.task
     nodes = round_.state.nodes
     steps = [task.orchestration.steps[step]]
-    capable = [name for name in task.targets if name in nodes and not capability.why_not(nodes[name], steps)]
+    capable = [
+        name for name in task.targets if name in nodes and not capability.unsupported_reasons(nodes[name], steps)
+    ]
     candidates = [name for name in capable if nodes[name].schedulable] or capable or list(task.targets)
     attempts = progress.attempts(step, slot)
     if attempts and attempts[-1].reason == reasons.REPLACED and attempts[-1].node in candidates:
@@ -403,7 +429,7 @@ def _least_loaded(round_: Round, progress: Progress, step: int, slot: str) -> st
             name in no_target_now,
             name in no_target_ever,
             name == last_failed_node,
-            round_.load.get(name, 0),
+            round_.runs_per_node.get(name, 0),
             name,
         ),
     )

@@ -10,27 +10,27 @@ from __future__ import annotations
 from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.core.commands import Command, FinishTask, JudgeStep, RecordFindings, SkipRun, WindDownTask
-from raftchaos.core.counting import counted
+from raftchaos.core.counting import runs_in_blast_radius
 from raftchaos.core.exploring.one_by_one import findings_of
-from raftchaos.core.judging.parts import parts_of
-from raftchaos.core.judging.steady_state import Judge
+from raftchaos.core.judging.parts import unevaluated_windows
+from raftchaos.core.judging.steady_state import Evaluator
 from raftchaos.core.judging.verdict import not_reverted
 from raftchaos.core.planning import timing
-from raftchaos.core.planning.hooks import after_hooks
-from raftchaos.core.planning.plan_modes import Round, finish, next_commands, unable
+from raftchaos.core.planning.hooks import gate_on_hooks
+from raftchaos.core.planning.plan_modes import PlanningRound, next_commands, plan_finish, skip_reason
 from raftchaos.core.progress import Progress, SlotState
 from raftchaos.core.state import ClusterState
 from raftchaos.model.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import HookAt, Phase
+from raftchaos.model.resolved import HookAt, ProbePhase
 from raftchaos.model.runs import ANY_NODE, Run, RunStatus, Survival
 from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.tasks import Task
 
-_UNJUDGED = Judge()
+_EMPTY_EVALUATOR = Evaluator()
 
 
-def plan(state: ClusterState, now_ms: int, evaluator: Judge = _UNJUDGED) -> list[Command]:
+def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUATOR) -> list[Command]:
     """Return the commands that are due, in the order in which to propose them, with the state's term.
 
     Args:
@@ -40,70 +40,72 @@ def plan(state: ClusterState, now_ms: int, evaluator: Judge = _UNJUDGED) -> list
     runs_by_task: dict[str, list[Run]] = {}
     for run in state.runs.values():
         runs_by_task.setdefault(run.id.task, []).append(run)
-    round_ = Round(state, now_ms, load_of(state), evaluator)
+    round_ = PlanningRound(state, now_ms, count_runs_per_node(state), evaluator)
     commands: list[Command] = []
     for task_id in sorted(state.tasks):
         progress = Progress(state.tasks[task_id], runs_by_task.get(task_id, []))
-        commands += _news(round_, progress) + _plan_task(round_, progress)
+        commands += _plan_findings(round_, progress) + _plan_task(round_, progress)
     return commands
 
 
-def _news(round_: Round, progress: Progress) -> list[Command]:
+def _plan_findings(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Record the findings of an exploration that tries one set of faults per step, if they have changed."""
     task = progress.task
-    if not (task.orchestration.one_by_one and task.started_ms):
+    if not (task.orchestration.is_sequential_exploration and task.started_ms):
         return []
     findings = findings_of(progress)
     return [] if findings == task.searched.findings else [RecordFindings(round_.state.term, task.id, findings)]
 
 
-def _plan_task(round_: Round, progress: Progress) -> list[Command]:
+def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     task = progress.task
     if task.hooks_at is HookAt.END:
-        return after_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.judged)])
+        return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.judged)])
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
-        return after_hooks(round_, progress, finish(round_, progress))
-    is_exploring = task.orchestration.explore is not None and task.touched and task.status is TaskStatus.RUNNING
+        return gate_on_hooks(round_, progress, plan_finish(round_, progress))
+    is_exploring = (
+        task.orchestration.explore is not None and task.may_have_injected and task.status is TaskStatus.RUNNING
+    )
     # The deadline is the normal end of an exploration.
     if round_.now_ms >= task.deadline_ms and not is_exploring:
         return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
         return []
-    if _halt_follows(round_, progress):
+    if _is_halt_in_flight(round_, progress):
         return []
     unreverted = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
     if unreverted:
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted[0]))
         return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]
-    if (evaluations := _outcomes(round_, progress)) is not None:
+    if (evaluations := _plan_step_evaluations(round_, progress)) is not None:
         return evaluations
-    breach = round_.judge.judgement(task).breach
+    breach = round_.evaluator.assess_health(task).breach
     if breach:
         return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
-    return after_hooks(round_, progress, _skips(round_, progress) + next_commands(round_, progress))
+    return gate_on_hooks(round_, progress, _plan_skips(round_, progress) + next_commands(round_, progress))
 
 
-def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
+def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Command] | None:
     """Return the commands that record the results of steps that are over or have already broken the service.
 
     None means that there is nothing to record. An empty list means that the task has to wait for a result.
     """
     task = progress.task
     term = round_.state.term
-    if not any(Phase.CHAOS in probe.during for probe in task.orchestration.steady_state):
+    if not any(ProbePhase.CHAOS in probe.during for probe in task.orchestration.steady_state):
         return None
     commands: list[Command] = []
     awaits_result = False
-    for window in parts_of(progress):
-        outcome = round_.judge.outcome(task, window)
-        awaits_result = awaits_result or (outcome is None and window.over)
+    for window in unevaluated_windows(progress):
+        outcome = round_.evaluator.window_outcome(task, window)
+        awaits_result = awaits_result or (outcome is None and window.has_ended)
         if outcome is None:
             continue
         survival = outcome.survival
         ends_task = survival is Survival.BROKE and task.orchestration.steps[window.step].stage is None
-        if survival is Survival.BROKE and outcome.confounded:
+        if survival is Survival.BROKE and outcome.is_confounded:
             survival = Survival.UNCLEAR
-        needs_recovery = outcome.ill or outcome.survival is Survival.BROKE
+        needs_recovery = outcome.outage_continues or outcome.survival is Survival.BROKE
         inconclusive_reason = outcome.reason if survival is Survival.UNCLEAR else None
         broke_in = outcome.broke_in if ends_task and not inconclusive_reason else None
         commands.append(
@@ -115,24 +117,24 @@ def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
                 survival,
                 window.node,
                 inconclusive_reason,
-                outcome.under,
+                outcome.probe_counts,
                 needs_recovery,
                 broke_in,
             )
         )
         if ends_task:
-            category = ReasonCategory.UNKNOWN if outcome.confounded else ReasonCategory.STEADY_STATE
+            category = ReasonCategory.UNKNOWN if outcome.is_confounded else ReasonCategory.STEADY_STATE
             explanation = Explanation.of(category, outcome.reason, progress.rollout_position)
             return [*commands, _wind_down(round_, task, TaskStatus.ABORTED, explanation)]
-    return commands if commands or (awaits_result and not _more_beside(progress)) else None
+    return commands if commands or (awaits_result and not _has_pending_concurrent_steps(progress)) else None
 
 
-def _more_beside(progress: Progress) -> bool:
+def _has_pending_concurrent_steps(progress: Progress) -> bool:
     """Return whether concurrent steps have yet to begin. They start on time, without waiting for an evaluation."""
     orchestration = progress.task.orchestration
     if not orchestration.steps_in_parallel:
         return False
-    slots_in_use = {slot for _, slot in progress.begun}
+    slots_in_use = {slot for _, slot in progress.started_slots}
     return any(
         state is SlotState.EMPTY and slot in slots_in_use
         for step in range(len(orchestration.steps))
@@ -140,45 +142,45 @@ def _more_beside(progress: Progress) -> bool:
     )
 
 
-def _halt_follows(round_: Round, progress: Progress) -> bool:
+def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
     """Return whether a node has reported a run as halted while the halt itself has not reached the log.
 
     A node obeys a halt before it is logged, so its report may arrive first. The planner waits briefly, so that the task
     ends as halted.
     """
-    since_ms = round_.now_ms - int(limits.HALT_FOLLOWS * 1000)
+    since_ms = round_.now_ms - int(limits.HALT_COMMIT_TIMEOUT * 1000)
     return any(
         run.status is RunStatus.INTERRUPTED and run.reason == reasons.HALTED and run.ended_ms > since_ms
         for run in progress.runs
     )
 
 
-def _skips(round_: Round, progress: Progress) -> list[Command]:
+def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Skip the planned runs that no node requested in time, or that their node cannot take."""
     commands: list[Command] = []
     is_leader_assigned = progress.task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for run in progress.runs:
         if run.status is not RunStatus.PLANNED:
             continue
-        reason = "" if is_leader_assigned or run.node == ANY_NODE else unable(round_.state.nodes, run.node)
-        if not reason and timing.nobody_asks(round_.state, round_.now_ms, run):
+        reason = "" if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
+        if not reason and timing.is_offer_expired(round_.state, round_.now_ms, run):
             step = progress.task.orchestration.steps[run.id.step]
-            may_retarget = step.retarget and step.pods and run.id.attempt <= limits.REPLACEMENTS
-            reason = reasons.REPLACED if may_retarget else reasons.NOBODY_ASKED
+            may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
+            reason = reasons.REPLACED if may_retarget else reasons.NOT_REQUESTED
         if reason:
             commands.append(SkipRun(round_.state.term, str(run.id), reason))
     return commands
 
 
-def _wind_down(round_: Round, task: Task, final: TaskStatus, explanation: Explanation) -> WindDownTask:
+def _wind_down(round_: PlanningRound, task: Task, final: TaskStatus, explanation: Explanation) -> WindDownTask:
     return WindDownTask(round_.state.term, task.id, str(final), explanation)
 
 
-def _explain_deadline(round_: Round, progress: Progress) -> Explanation:
+def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
     """Explain that the deadline has passed, and what the task was waiting for."""
     task = progress.task
     explanation = Explanation.of(ReasonCategory.DEADLINE, DeadlinePassed(task.orchestration.deadline_seconds))
-    obstacle = round_.judge.judgement(task).waits
+    obstacle = round_.evaluator.assess_health(task).wait_reason
     if task.status is TaskStatus.PENDING and obstacle:
         return explanation.extended(HealthNeverEstablished(obstacle))
     if task.status is TaskStatus.AWAITING_APPROVAL:
@@ -189,10 +191,10 @@ def _explain_deadline(round_: Round, progress: Progress) -> Explanation:
     return explanation
 
 
-def load_of(state: ClusterState) -> dict[str, int]:
+def count_runs_per_node(state: ClusterState) -> dict[str, int]:
     """Return how many runs each node has or is about to have."""
     counts: dict[str, int] = {}
     planned = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
-    for run in counted(state) + planned:
+    for run in runs_in_blast_radius(state) + planned:
         counts[run.node] = counts.get(run.node, 0) + 1
     return counts

@@ -12,73 +12,75 @@ from msgspec.structs import replace
 
 from raftchaos.core import admission, reasons, snapshot, targeting
 from raftchaos.core.access import Access
-from raftchaos.core.asking import askers
+from raftchaos.core.asking import assigned_nodes
 from raftchaos.core.commands import OmitRuns, PlanRuns
-from raftchaos.core.planning.plan_modes import Round, next_commands
-from raftchaos.core.planning.planner import load_of
-from raftchaos.core.progress import Progress, slots, width
-from raftchaos.core.request_window import RequestWindow
+from raftchaos.core.planning.plan_modes import PlanningRound, next_commands
+from raftchaos.core.planning.planner import count_runs_per_node
+from raftchaos.core.progress import Progress, max_concurrent_nodes, slots
+from raftchaos.core.request_window import ResultCache
 from raftchaos.core.state import ClusterState
 from raftchaos.model.api.tasks import (
-    Bounds,
+    BlastRadiusView,
     PlannedLoad,
     PlannedRun,
     PlannedStep,
     PreviewAnswer,
-    Refusal,
+    RefusalView,
     SearchStage,
 )
-from raftchaos.model.for_people import fault_view, load_for_people
+from raftchaos.model.for_people import fault_view, redact_load
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import TOUCHED, Run, RunId, RunStatus, Survival
+from raftchaos.model.runs import TOUCHED_COUNTER, Run, RunId, RunStatus, Survival
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import from_plain
 
-TASK = "preview"
+DRY_RUN_TASK_ID = "preview"
 
 
-def told(state: ClusterState) -> bytes:
+def pack_dry_run_state(state: ClusterState) -> bytes:
     """Return a snapshot of the parts of the state that `dry_run_from_plain` needs."""
     state = replace(state, finished={}, forgotten={}, lifted={}, completed={}, notices={}, access=Access())
-    return snapshot.pack(snapshot.Snapshot(0, state, RequestWindow()))
+    return snapshot.pack(snapshot.Snapshot(0, state, ResultCache()))
 
 
-def foretell(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
+def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
     """Perform a dry run on plain data. This runs in another process, because a task may have very many runs."""
     cluster_state = snapshot.unpack(from_plain(state, bytes)).state
-    return preview(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
+    return dry_run(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
 
 
-def preview(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewAnswer:
+def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewAnswer:
     """Return what would happen if an experiment were submitted now."""
-    admitted = admission.admit(state, TASK, orchestration, now_ms)
+    admitted = admission.admit(state, DRY_RUN_TASK_ID, orchestration, now_ms)
     task = admitted.task
     safety_limits = orchestration.limits
-    active_nodes = len(targeting.available(state.nodes))
+    active_nodes = len(targeting.schedulable_nodes(state.nodes))
     max_concurrent = min(targeting.max_nodes(safety_limits, active_nodes), max(active_nodes, 1))
     return PreviewAnswer(
         accepted=admitted.accepted is not None,
         refusals=tuple(
-            Refusal(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in admitted.refusals
+            RefusalView(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in admitted.refusals
         ),
         name=orchestration.name,
         mode=orchestration.mode,
         deadline_seconds=orchestration.deadline_seconds,
-        disarmed=tuple(orchestration.disarmed),
+        disarmed=tuple(orchestration.disarmed_safety_nets),
         targets=() if task is None else task.targets,
-        takers=0 if task is None else width(task),
+        takers=0 if task is None else max_concurrent_nodes(task),
         stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.joins, default=0) + 1))),
-        limits=Bounds(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
-        steps=tuple(_steps(state, orchestration, admitted.accepted, now_ms)),
-        load=tuple(_loads(state, orchestration, task)),
+        limits=BlastRadiusView(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
+        steps=tuple(_describe_steps(state, orchestration, admitted.accepted, now_ms)),
+        load=tuple(_describe_loads(state, orchestration, task)),
     )
 
 
-def _loads(state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None) -> Iterator[PlannedLoad]:
+def _describe_loads(
+    state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None
+) -> Iterator[PlannedLoad]:
     for load in orchestration.load:
-        nodes = () if task is None else tuple(askers(load.sent_by, task, state.nodes))
-        request = load_for_people(load.sends)
+        nodes = () if task is None else tuple(assigned_nodes(load.sent_by, task, state.nodes))
+        request = redact_load(load.sends)
         target = (
             f"{request.method} {request.url}"
             if (request.url or "").startswith("http")
@@ -87,7 +89,7 @@ def _loads(state: ClusterState, orchestration: ResolvedOrchestration, task: Task
         yield PlannedLoad(load.name, target, request.requests_per_second, nodes)
 
 
-def _steps(
+def _describe_steps(
     state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None, now_ms: int
 ) -> Iterator[PlannedStep]:
     runs: list[list[PlannedRun]] = [[] for _ in orchestration.steps]
@@ -96,7 +98,7 @@ def _steps(
         if orchestration.mode is CoordinationMode.SEQUENTIAL:  # Each target runs all steps on its own.
             target_groups = [(name,) for name in task.targets]
         for targets in target_groups:
-            for run, seconds in _planned(state, replace(task, targets=targets), now_ms):
+            for run, seconds in _simulate_runs(state, replace(task, targets=targets), now_ms):
                 runs[run.step].append(PlannedRun(str(run), run.node, seconds))
     for step, step_runs in zip(orchestration.steps, runs, strict=True):
         yield PlannedStep(
@@ -109,11 +111,11 @@ def _steps(
             pods=tuple(map(str, step.pods)),
             runs=tuple(step_runs),
             when="" if step.when is None else str(step.when),
-            stage=convert(None if step.drawn else step.stage, SearchStage | None, from_attributes=True),
+            stage=convert(None if step.fault_set else step.stage, SearchStage | None, from_attributes=True),
         )
 
 
-def _planned(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, float]]:
+def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, float]]:
     """Return the runs that the planner would plan in the first iteration if all succeeded without delays."""
     steps = tuple(replace(step, delay_before_seconds=0.0, when=None) for step in task.orchestration.steps)
     single_iteration = replace(task.orchestration, steps=steps, iterations=1)
@@ -121,14 +123,14 @@ def _planned(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, 
     ended_runs: list[Run] = []
     simulated: list[tuple[RunId, float]] = []
     for _ in range(sum(len(slots(task, index)) for index in range(len(steps))) + 1):
-        commands = next_commands(Round(state, now_ms, load_of(state)), Progress(task, ended_runs))
+        commands = next_commands(PlanningRound(state, now_ms, count_runs_per_node(state)), Progress(task, ended_runs))
         plan_commands = [command for command in commands if isinstance(command, PlanRuns)]
         if not plan_commands:
             break
         for run_id, seconds in plan_commands[0].runs:
             run = RunId.parse(run_id)
             simulated.append((run, seconds))
-            effects = ({TOUCHED: 1},) * len(steps[run.step].faults)
+            effects = ({TOUCHED_COUNTER: 1},) * len(steps[run.step].faults)
             ended = Run(
                 run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=effects, survival=Survival.SURVIVED
             )
@@ -136,5 +138,5 @@ def _planned(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, 
         omitted = (
             RunId.parse(run_id) for command in commands if isinstance(command, OmitRuns) for run_id, _ in command.runs
         )
-        ended_runs += [Run(run, RunStatus.SKIPPED, run.node, reason=reasons.NOT_WANTED) for run in omitted]
+        ended_runs += [Run(run, RunStatus.SKIPPED, run.node, reason=reasons.CONDITION_FALSE) for run in omitted]
     return simulated

@@ -7,7 +7,7 @@ from raftchaos.core.state import ClusterState
 from raftchaos.model.runs import Run
 
 
-def nobody_asks(state: ClusterState, now_ms: int, run: Run) -> bool:
+def is_offer_expired(state: ClusterState, now_ms: int, run: Run) -> bool:
     """Return whether a planned run has waited too long for a node to request it.
 
     Nodes cannot request runs while there is no leader, so the timeout restarts with each new leader.

@@ -15,52 +15,52 @@ from urllib.parse import urlencode
 
 from raftchaos.errors import NotFound, Refused, UsageError
 from raftchaos.faults.base import NodeContext
-from raftchaos.faults.kubernetes.change import found_pod
+from raftchaos.faults.kubernetes.change import fetch_pod
 from raftchaos.faults.network import names
-from raftchaos.faults.targets import Permission
-from raftchaos.faults.touched import Touched, touched
+from raftchaos.faults.targets import Authorizer
+from raftchaos.faults.touched import TargetBlastRadius, find_blast_radius
 from raftchaos.hints import RunCommand
 from raftchaos.kubernetes import (
-    CONSENT,
-    REVIEWS,
+    ACCESS_REVIEWS_PATH,
+    CONSENT_ANNOTATION,
     Json,
     Kubernetes,
-    consent,
+    build_access_review,
+    consent_annotation,
+    describe_denial,
+    in_cluster_url,
     is_allowed,
-    may_not,
-    review_of,
-    server_of_pod,
 )
-from raftchaos.model.mandate import Mandate
-from raftchaos.model.names import NEVER, PROTECTED
+from raftchaos.model.mandate import Impersonation
+from raftchaos.model.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
 from raftchaos.model.parameters import Parameters
-from raftchaos.model.part import Part
-from raftchaos.model.probes import PROBES, declared
-from raftchaos.model.probes.base import hosts_in
+from raftchaos.model.part import SpecModel
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.probes.base import find_hosts
 from raftchaos.model.resolved import ResolvedOrchestration, ResolvedStep
 
 Address = IPv4Address | IPv6Address
 
-_SEEN: Final = frozenset({"alert", "health", "prometheus", "traffic"})
+_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "traffic"})
 """The probes that only read data which monitoring or the peers have already collected."""
-_OTHERS: Final = "narrow the selection"
-_FILE: Final = "kubernetes.io/config.hash"
+_NARROW_TARGET_HINT: Final = "narrow the selection"
+_STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
 """The annotation with the ID that a static pod has on its node in place of its UID."""
 
 
-def permission(kubernetes_node: str) -> Permission | None:
+def build_authorizer(kubernetes_node: str) -> Authorizer | None:
     """Return the check that precedes every injection on a Kubernetes node, or None outside of Kubernetes.
 
     Only Kubernetes knows who owns a workload. Elsewhere, running a peer on a machine implies consent to faults on it.
     """
 
     def authorize(target: str, parameters: Parameters, node: NodeContext, step: ResolvedStep) -> None:
-        check(touched(target, parameters, node), kubernetes_node, step)
+        authorize_fault(find_blast_radius(target, parameters, node), kubernetes_node, step)
 
     return authorize if kubernetes_node else None
 
 
-def check(radius: Touched, node: str, step: ResolvedStep) -> None:
+def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) -> None:
     """Check that everything in a blast radius consents to faults, and that the step's user may access it.
 
     Raises:
@@ -68,24 +68,26 @@ def check(radius: Touched, node: str, step: ResolvedStep) -> None:
         ApiServerFailed: If the answer is unknown.
     """
     try:
-        server = Kubernetes(server_of_pod())
+        server = Kubernetes(in_cluster_url())
     except UsageError as error:
         raise Refused(f"it is unknown whether the node {node} allows faults: {error}", hint=error.hint) from None
     namespaces = {""} if radius.node else set[str]()
-    if radius.node and consent(server.get(f"/api/v1/nodes/{node}")) != "enabled":
-        raise Refused(f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT}=enabled")
+    if radius.node and consent_annotation(server.get(f"/api/v1/nodes/{node}")) != "enabled":
+        raise Refused(
+            f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT_ANNOTATION}=enabled"
+        )
     protected = step.mandate.spared if step.mandate else ()
-    checker = _Namespaces(server)
-    for pod in _pods(server, radius, node, step):
-        namespaces.add(checker.check(pod, {NEVER, *protected}, ""))
-    if radius.whole:  # The node's consent covers its pods, except those that opt out.
-        for pod in _all_on(server, node):
-            checker.check(pod, set(protected).difference(PROTECTED), "enabled")
+    checker = _ConsentChecker(server)
+    for pod in _affected_pods(server, radius, node, step):
+        namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected}, ""))
+    if radius.all_pods:  # The node's consent covers its pods, except those that opt out.
+        for pod in _list_pods_on_node(server, node):
+            checker.check(pod, set(protected).difference(SYSTEM_NAMESPACES), "enabled")
     if step.mandate is not None:
         _check_user(server, step.mandate, namespaces)
 
 
-def check_asked(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
+def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
     """Check that the user may access everything that an experiment's loads, hooks and probes contact.
 
     A request that names neither a host nor a namespace needs access to the node. Passive probes need no permission.
@@ -98,23 +100,23 @@ def check_asked(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
     if experiment.mandate is None or not (experiment.mandate.user or experiment.mandate.within):
         return
     probes = (*experiment.steady_state, *(hook.asks for hook in experiment.hooks))
-    requests: list[tuple[type[Part] | None, Mapping[str, Any]]] = [
-        (declared(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
+    requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
+        (probe_type(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
         for probe in probes
-        if probe.type not in _SEEN
+        if probe.type not in _PASSIVE_PROBE_TYPES
     ]
-    requests += [(type(load.sends), load.sends.complete()) for load in experiment.load]
+    requests += [(type(load.sends), load.sends.to_document()) for load in experiment.load]
     hosts = set[str]()
     namespaces = set[str]()
     for parameter_class, parameters in requests:
-        if named_hosts := set(hosts_in(parameter_class, parameters)):
+        if named_hosts := set(find_hosts(parameter_class, parameters)):
             hosts |= named_hosts
         else:
             namespaces.add(str(parameters.get("namespace", "")))
-    _check_user(server, experiment.mandate, namespaces | set(_spaces_at(server, hosts)))
+    _check_user(server, experiment.mandate, namespaces | set(_namespaces_of_hosts(server, hosts)))
 
 
-def _spaces_at(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
+def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
     """Yield the namespaces of the pods and services at the given hosts.
 
     An address of a node yields "", and an address outside the cluster yields nothing because it needs no permission.
@@ -122,29 +124,31 @@ def _spaces_at(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
     Raises:
         NotFound: If a host does not resolve yet. The experiment's author could later point it anywhere.
     """
-    addresses = {getattr(network[0], "ipv4_mapped", None) or network[0] for network in names.look_up_now(hosts)}
+    addresses = {
+        getattr(network[0], "ipv4_mapped", None) or network[0] for network in names.resolve_names_blocking(hosts)
+    }
     for address in addresses:
         if address.is_loopback or address.is_unspecified:
             yield ""
         for pod in server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]:
-            if address in _addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
+            if address in _parse_addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
                 yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
     for service in server.get("/api/v1/services")["items"] if addresses else ():
-        if addresses & _addresses(service["spec"].get("clusterIPs") or ()):
+        if addresses & _parse_addresses(service["spec"].get("clusterIPs") or ()):
             yield service["metadata"]["namespace"]
 
 
-def _addresses(texts: Iterable[str]) -> set[Address]:
+def _parse_addresses(texts: Iterable[str]) -> set[Address]:
     # A headless service has the address "None".
     return {ip_address(text) for text in texts if text != "None"}
 
 
-class _Namespaces:
+class _ConsentChecker:
     """Checks the consent of pods, and caches that of their namespaces."""
 
     def __init__(self, server: Kubernetes) -> None:
         self._server = server
-        self._said = dict[str, str]()
+        self._consent_by_namespace = dict[str, str]()
 
     def check(self, pod: Json, protected: Collection[str], default: str) -> str:
         """Return a pod's namespace, or raise `Refused` if it is protected or the pod does not consent.
@@ -155,41 +159,53 @@ class _Namespaces:
         namespace = pod["metadata"]["namespace"]
         name = pod["metadata"]["name"]
         if namespace in protected:
-            raise Refused(f"the fault would touch the pod {namespace}/{name}, which is protected", hint=_OTHERS)
-        if namespace not in self._said:
-            self._said[namespace] = consent(self._server.get(f"/api/v1/namespaces/{namespace}"))
-        if consent(pod, self._said[namespace] or default) != "enabled":
-            hint = f"kubectl annotate namespace {namespace} {CONSENT}=enabled"
+            raise Refused(
+                f"the fault would touch the pod {namespace}/{name}, which is protected", hint=_NARROW_TARGET_HINT
+            )
+        if namespace not in self._consent_by_namespace:
+            self._consent_by_namespace[namespace] = consent_annotation(
+                self._server.get(f"/api/v1/namespaces/{namespace}")
+            )
+        if consent_annotation(pod, self._consent_by_namespace[namespace] or default) != "enabled":
+            hint = f"kubectl annotate namespace {namespace} {CONSENT_ANNOTATION}=enabled"
             raise Refused(f"the fault would touch the pod {namespace}/{name}, which does not allow faults", hint=hint)
         return str(namespace)
 
 
-def _check_user(server: Kubernetes, impersonation: Mandate, namespaces: Collection[str]) -> None:
+def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
     for namespace in sorted(namespaces):
         if impersonation.within and namespace != impersonation.within:
             home = impersonation.within
             message = f"it is unknown who applied it, so it may not affect anything outside the namespace {home}"
             raise Refused(message, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
-        if impersonation.user and not is_allowed(server.ask("POST", REVIEWS, review_of(impersonation, namespace))):
+        if impersonation.user and not is_allowed(
+            server.request("POST", ACCESS_REVIEWS_PATH, build_access_review(impersonation, namespace))
+        ):
             raise Refused(
-                may_not(impersonation.user, namespace), hint="contact the administrator of your Kubernetes roles"
+                describe_denial(impersonation.user, namespace),
+                hint="contact the administrator of your Kubernetes roles",
             )
 
 
-def _pods(server: Kubernetes, radius: Touched, node: str, step: ResolvedStep) -> Iterator[Json]:
+def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, step: ResolvedStep) -> Iterator[Json]:
     """Yield the current resources of the pods in a blast radius, omitting selected pods that no longer exist."""
-    if radius.maker:
-        labels = urlencode({"labelSelector": server.get(f"{radius.maker}/scale")["status"].get("selector", "")})
-        yield from server.get(f"/api/v1/namespaces/{radius.maker.split('/')[5]}/pods?{labels}")["items"]
+    if radius.controller_path:
+        labels = urlencode(
+            {"labelSelector": server.get(f"{radius.controller_path}/scale")["status"].get("selector", "")}
+        )
+        yield from server.get(f"/api/v1/namespaces/{radius.controller_path.split('/')[5]}/pods?{labels}")["items"]
     selected = {pod.uid: pod for pod in step.pods}
     if not (radius.pods - selected.keys() or radius.addresses):
         for uid in sorted(radius.pods):
             with suppress(NotFound):
-                yield found_pod(server, selected[uid])
+                yield fetch_pod(server, selected[uid])
         return
     unmatched_uids = set(radius.pods - selected.keys())
-    for resource in _all_on(server, node):
-        uids = {resource["metadata"]["uid"], (resource["metadata"].get("annotations") or {}).get(_FILE, "")}
+    for resource in _list_pods_on_node(server, node):
+        uids = {
+            resource["metadata"]["uid"],
+            (resource["metadata"].get("annotations") or {}).get(_STATIC_POD_ANNOTATION, ""),
+        }
         addresses = [ip_address(pod_ip["ip"]) for pod_ip in resource["status"].get("podIPs") or ()]
         has_own_network = not resource["spec"].get("hostNetwork")  # Otherwise the pod has the node's address.
         if uids & radius.pods or (
@@ -200,10 +216,10 @@ def _pods(server: Kubernetes, radius: Touched, node: str, step: ResolvedStep) ->
     if unmatched_uids:
         raise Refused(
             f"the fault would touch a pod that Kubernetes does not list on {node} ({sorted(unmatched_uids)[0]})",
-            hint=_OTHERS,
+            hint=_NARROW_TARGET_HINT,
         )
 
 
-def _all_on(server: Kubernetes, node: str) -> list[Json]:
+def _list_pods_on_node(server: Kubernetes, node: str) -> list[Json]:
     pods: list[Json] = server.get(f"/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")["items"]
     return pods

@@ -12,17 +12,17 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raftchaos.errors import ApiServerFailed, RevertFailed
-from raftchaos.kubernetes import GONE, JSON_PATCH, SERVICE_ACCOUNT, Kubernetes
+from raftchaos.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Kubernetes
 
-_PATIENCE: Final = 1.3
+_REQUEST_TIMEOUT_SECONDS: Final = 1.3
 """The timeout of each request. Both requests of a revert must fit into `limits.REVERT`."""
-_DIFFERS: Final = 422
+_PATCH_TEST_FAILED_STATUS: Final = 422
 """The HTTP status for a JSON Patch whose `test` operation fails."""
-_LABEL: Final = "raftchaos.io/undo"
+_NODE_LABEL: Final = "raftchaos.io/undo"
 """The label that names the raftchaos node whose peer made the change."""
-NO_IMAGE: Final = "NONE-while-raftchaos-has-its-fault-on"
+INVALID_IMAGE: Final = "NONE-while-raftchaos-has-its-fault-on"
 """Image names must be lowercase, so the kubelet rejects this one at once without contacting a registry."""
-_CHANGED: Final = {
+_REVERTIBLE_FIELDS: Final = {
     r"/api/v1/nodes/[\w.-]+": "/spec/unschedulable",
     r"/api/v1/namespaces/[\w-]+/pods/[\w.-]+": r"/spec/containers/\d+/image",
     r"/apis/apps/v1/namespaces/[\w-]+/(deployments|replicasets|statefulsets)/[\w.-]+/scale": "/spec/replicas",
@@ -33,11 +33,11 @@ This keeps a user who can write ConfigMaps from making arbitrary changes with th
 """
 
 
-def note(step: dict[str, Any], node: str) -> None:
-    """Store an undo step in the ConfigMap that its field `note` names. Raises `ApiServerFailed`."""
-    metadata = {"name": step["note"], "labels": {_LABEL: node}}
+def store_undo_step(step: dict[str, Any], node: str) -> None:
+    """Store an undo step in the ConfigMap that its field `store_undo_step` names. Raises `ApiServerFailed`."""
+    metadata = {"name": step["note"], "labels": {_NODE_LABEL: node}}
     config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"step": json.dumps(step)}}
-    Kubernetes(str(step["server"])).ask("POST", _place(), config_map)
+    Kubernetes(str(step["server"])).request("POST", _config_maps_path(), config_map)
 
 
 def revert(step: dict[str, Any]) -> dict[str, int]:
@@ -49,49 +49,51 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
     Raises:
         RevertFailed: If the step must be retried.
     """
-    server = Kubernetes(str(step["server"]), patience=_PATIENCE)
+    server = Kubernetes(str(step["server"]), timeout=_REQUEST_TIMEOUT_SECONDS)
     counters = {"changed": 1, "touched": 1}
     try:
-        server.ask("PATCH", str(step["path"]), step["patch"], JSON_PATCH)
+        server.request("PATCH", str(step["path"]), step["patch"], JSON_PATCH)
     except ApiServerFailed as error:
         # An API server that is starting also responds with 404, but does not name the missing resource.
-        if error.status != _DIFFERS and not (error.status == GONE and f'"{step["name"]}" not found' in str(error)):
+        if error.status != _PATCH_TEST_FAILED_STATUS and not (
+            error.status == HTTP_NOT_FOUND and f'"{step["name"]}" not found' in str(error)
+        ):
             raise RevertFailed(f"{step['path']} cannot be restored: {error}") from None
         counters = {}
     try:
-        server.ask("DELETE", f"{_place()}/{step['note']}")
+        server.request("DELETE", f"{_config_maps_path()}/{step['note']}")
     except ApiServerFailed as error:
-        if error.status != GONE:
+        if error.status != HTTP_NOT_FOUND:
             raise RevertFailed(f"the note {step['note']} cannot be removed: {error}") from None
     return counters
 
 
-def revert_for_others(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str]:
+def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str]:
     """Revert the changes that the peers of lost nodes have made.
 
     Returns the error for each of their records, or "" if it was reverted. Raises `ApiServerFailed` if the records
     cannot be listed.
     """
     error_by_record = {}
-    for config_map in server.get(f"{_place()}?labelSelector={_LABEL}")["items"]:
+    for config_map in server.get(f"{_config_maps_path()}?labelSelector={_NODE_LABEL}")["items"]:
         metadata = config_map["metadata"]
-        if is_lost(metadata["labels"][_LABEL]):
+        if is_lost(metadata["labels"][_NODE_LABEL]):
             try:
-                revert({**step_of(config_map), "server": server.url, "note": metadata["name"]})
+                revert({**parse_undo_step(config_map), "server": server.url, "note": metadata["name"]})
                 error_by_record[metadata["name"]] = ""
             except (RevertFailed, ValueError) as error:  # The other records are still reverted.
                 error_by_record[metadata["name"]] = str(error)
     return error_by_record
 
 
-def step_of(config_map: Any) -> dict[str, Any]:
+def parse_undo_step(config_map: Any) -> dict[str, Any]:
     """Return the undo step in a ConfigMap. Raises `ValueError` if it would do anything but revert a fault."""
     try:
         step = json.loads(config_map["data"]["step"])
         path = step["path"]
         patch = step["patch"]
         allowed_pointer = next(
-            (pointer for path_pattern, pointer in _CHANGED.items() if re.fullmatch(path_pattern, path)), ""
+            (pointer for path_pattern, pointer in _REVERTIBLE_FIELDS.items() if re.fullmatch(path_pattern, path)), ""
         )
         tested_values = {operation["path"]: operation["value"] for operation in patch if operation["op"] == "test"}
         changed = [operation["path"] for operation in patch if operation["op"] != "test"]
@@ -99,7 +101,7 @@ def step_of(config_map: Any) -> dict[str, Any]:
             isinstance(step["name"], str)
             and all(operation["op"] in ("test", "add", "remove") for operation in patch)
             and all(re.fullmatch(allowed_pointer, pointer) and pointer in tested_values for pointer in changed)
-            and all(tested_values[pointer] == NO_IMAGE for pointer in changed if pointer.endswith("/image"))
+            and all(tested_values[pointer] == INVALID_IMAGE for pointer in changed if pointer.endswith("/image"))
         ):
             return {"path": path, "name": step["name"], "patch": patch}
     except (KeyError, TypeError, AttributeError, ValueError):
@@ -107,6 +109,6 @@ def step_of(config_map: Any) -> dict[str, Any]:
     raise ValueError("it does not say how to revert a fault: delete this ConfigMap if you know what it is")
 
 
-def _place() -> str:
+def _config_maps_path() -> str:
     namespace = (SERVICE_ACCOUNT / "namespace").read_text().strip()
     return f"/api/v1/namespaces/{namespace}/configmaps"

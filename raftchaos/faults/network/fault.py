@@ -15,14 +15,14 @@ from typing import Generic, TypeVar
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
 from raftchaos.faults import effects
-from raftchaos.faults.base import CatalogueFault, Host, Lost, NodeContext, check_found
+from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext, check_discovered_target
 from raftchaos.faults.network import guard, names, nftables, places, rules, scan, undo, where
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
-from raftchaos.faults.network.putting import Said, put_rules, refill_sets
-from raftchaos.faults.network.rules import Deed, Network, Traffic
-from raftchaos.faults.recent import Recent
-from raftchaos.faults.threads import Together, blocking
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.putting import NamespacedScript, install_rules, refill_sets
+from raftchaos.faults.network.rules import Network, PacketAction, PacketMatch
+from raftchaos.faults.recent import TargetCache
+from raftchaos.faults.threads import Batcher, run_blocking
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.model.faults import FaultType
 from raftchaos.model.parameters.network import NamespaceParameters
 from raftchaos.model.safety import SELF_HARM
@@ -31,42 +31,42 @@ P = TypeVar("P", bound=NamespaceParameters)
 
 
 @dataclass(frozen=True, slots=True)
-class Spot:
+class TargetLocation:
     """The namespace and interface to which a target was resolved."""
 
-    place: Place
+    namespace: NetNamespace
     interface: str
-    disarmed: bool
+    allows_self_harm: bool
     """Whether the experiment has disarmed the `selfHarm` safety check."""
-    index: int = 0
+    interface_index: int = 0
     """The index of the interface, which survives a rename, or 0 if the fault does not need it."""
 
 
 @dataclass(slots=True)
-class Use:
+class NetworkInjection:
     """The state of one injection of a network fault."""
 
-    spot: Spot
+    location: TargetLocation
     name: str
     """The prefix of the names of the injection's nftables objects."""
-    steps: list[Step]
-    on: bool = False
+    steps: list[UndoStep]
+    may_be_active: bool = False
     """Whether the rules may exist in the kernel."""
-    put: bool = False
+    is_installed: bool = False
     """Whether the rules are known to exist and their deletion has not begun."""
-    until: float = 0.0
+    expires_at: float = 0.0
     """The end of the lease that the kernel currently knows (CLOCK_BOOTTIME)."""
-    lost: str = ""
+    lost_reason: str = ""
     """The reason why the injection ended without being reverted, or an empty string."""
-    held: int | None = None
+    namespace_fd: int | None = None
     """A descriptor that keeps a pod's namespace, and thus the rules' counters, alive if the pod is deleted."""
-    queued: bool = False
+    uses_qdisc: bool = False
     """Whether the injection needs the peer's qdisc on its interface."""
-    counted: dict[str, int] = field(default_factory=lambda: {"touched": 0})
-    watch: names.NameWatch | None = None
+    effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
+    host_watcher: names.HostWatcher | None = None
 
 
-class RulesFault(CatalogueFault[P], Generic[P]):
+class NftFault(CatalogueFault[P], Generic[P]):
     """A fault made of nftables rules. Subclasses define which packets match and what happens to them."""
 
     holds_deadline = True
@@ -74,23 +74,27 @@ class RulesFault(CatalogueFault[P], Generic[P]):
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
         super().__init__(catalogue, parameters, host)
         self._owner = host.owner
-        self._table = rules.table_of(host.owner)
-        self._putting: Together[Said, None] = Together(lambda batch: put_rules(batch, host.inherited))
-        self._deleting = Together(_delete)
-        self._resolved: Recent[Spot] = Recent()
-        self._uses: dict[tuple[str, str], Use] = {}
+        self._table = rules.table_name(host.owner)
+        self._install_batcher: Batcher[NamespacedScript, None] = Batcher(
+            lambda batch: install_rules(batch, host.inherited_fds)
+        )
+        self._delete_batcher = Batcher(_delete_rules_batch)
+        self._resolved: TargetCache[TargetLocation] = TargetCache()
+        self._injections: dict[tuple[str, str], NetworkInjection] = {}
 
     # ---- Hooks for subclasses
 
     @abstractmethod
-    def traffic(self, parameters: P, interface: str) -> Traffic:
+    def packet_match(self, parameters: P, interface: str) -> PacketMatch:
         """Return the conditions that select packets, except for the remote hosts."""
 
     @abstractmethod
-    def deed(self, parameters: P) -> Deed:
+    def packet_action(self, parameters: P) -> PacketAction:
         """Return the action to apply to the selected packets."""
 
-    def spots(self, parameters: P, namespace: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
+    def locate_targets(
+        self, parameters: P, namespace: NetNamespace, disarmed: bool, networks: Sequence[Network]
+    ) -> dict[str, TargetLocation]:
         """Return the location of each target in a namespace, by target name.
 
         `networks` holds the addresses of the remote hosts. Raises `NotFound` or `Refused`.
@@ -99,48 +103,54 @@ class RulesFault(CatalogueFault[P], Generic[P]):
         if interface:
             where.check_interface(namespace, interface)
         return {
-            where.target("network", namespace, parameters, parameters.remote_hosts): Spot(
+            where.target_name("network", namespace, parameters, parameters.remote_hosts): TargetLocation(
                 namespace, interface, disarmed
             )
         }
 
-    def look_at_net(
-        self, parameters: P, packet_match: Traffic, is_own_namespace: bool, cluster: Sequence[tuple[guard.Address, int]]
+    def check_self_isolation(
+        self,
+        parameters: P,
+        packet_match: PacketMatch,
+        is_own_namespace: bool,
+        cluster: Sequence[tuple[guard.Address, int]],
     ) -> None:
         """Raise `Refused` if the fault would cut this peer off from its cluster."""
-        guard.check(packet_match, own=is_own_namespace, cluster=cluster, ephemeral=where.ephemeral_ports())
+        guard.check_packet_match(packet_match, own=is_own_namespace, cluster=cluster, ephemeral=where.ephemeral_ports())
 
-    async def prepare(self, injection: Use, parameters: P) -> None:
+    async def prepare(self, injection: NetworkInjection, parameters: P) -> None:
         """Set up anything that must exist before the rules are installed."""
 
     # ---- The `Fault` protocol
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
         """Return the targets in each selected namespace. All host names must be resolvable."""
-        networks, host_names = names.split(parameters.remote_hosts or ())
-        networks += names.look_up_now(host_names)
-        locations: dict[str, Spot] = {}
-        for namespace in where.places_of(parameters.namespace, node.pods):
-            locations |= self.spots(parameters, namespace, SELF_HARM in node.disarmed, networks)
+        networks, host_names = names.split_hosts(parameters.remote_hosts or ())
+        networks += names.resolve_names_blocking(host_names)
+        locations: dict[str, TargetLocation] = {}
+        for namespace in where.resolve_namespaces(parameters.namespace, node.pods):
+            locations |= self.locate_targets(parameters, namespace, SELF_HARM in node.disarmed, networks)
         for location in locations.values():
-            cluster_endpoints, _ = guard.split_cluster(self._host.cluster_addresses())
-            self._check(parameters, location, networks, cluster_endpoints)
+            cluster_endpoints, _ = guard.split_cluster_addresses(self._host.cluster_addresses())
+            self._checked_match(parameters, location, networks, cluster_endpoints)
         for target, location in locations.items():
             self._resolved[target] = location
         return tuple(sorted(locations))
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Register the injection and return the steps that delete its rules."""
         location = self._resolved.get(target)
         if location is None:
             raise NotFound(f"the target {target} was not resolved before")
-        injection = self._uses[key, target] = Use(location, rules.name_of(self.type, key, target), [])
-        injection.steps = self.steps_of(injection)
+        injection = self._injections[key, target] = NetworkInjection(
+            location, rules.injection_name(self.type, key, target), []
+        )
+        injection.steps = self.build_undo_steps(injection)
         return list(injection.steps)
 
-    def steps_of(self, injection: Use) -> list[Step]:
+    def build_undo_steps(self, injection: NetworkInjection) -> list[UndoStep]:
         """Return the undo steps of an injection, in the order in which its changes are made."""
-        namespace = injection.spot.place
+        namespace = injection.location.namespace
         return [
             {
                 "do": "network.rules",
@@ -153,163 +163,179 @@ class RulesFault(CatalogueFault[P], Generic[P]):
 
     async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
         """Resolve the host names, repeat the safety checks, and install rules that expire with the lease."""
-        injection = self._uses[key, target]
-        await self._stop_watch(injection)
-        injection.counted = {"touched": 0}
-        networks, host_names = names.split(parameters.remote_hosts or ())
-        networks += await names.look_up(host_names)
+        injection = self._injections[key, target]
+        await self._stop_host_watcher(injection)
+        injection.effect = {"touched": 0}
+        networks, host_names = names.split_hosts(parameters.remote_hosts or ())
+        networks += await names.resolve_names(host_names)
 
         async def check(addresses: Sequence[Network]) -> None:
             """Authorize the addresses, because a name may resolve differently than when it was last checked."""
             if host_names:
-                await check_found(target, parameters.with_remote_hosts(list(map(str, addresses))))
+                await check_discovered_target(target, parameters.with_remote_hosts(list(map(str, addresses))))
 
         await check(networks)
-        cluster_endpoints, cluster_names = guard.split_cluster(self._host.cluster_addresses())
-        cluster_endpoints += await names.ports_of(cluster_names)
+        cluster_endpoints, cluster_names = guard.split_cluster_addresses(self._host.cluster_addresses())
+        cluster_endpoints += await names.resolve_endpoints(cluster_names)
         packet_match = replace(
-            self._check(parameters, injection.spot, networks, cluster_endpoints), named=bool(host_names)
+            self._checked_match(parameters, injection.location, networks, cluster_endpoints),
+            has_host_names=bool(host_names),
         )
-        comment = rules.comment_of(key, self.type)
-        injection.on = True
-        injection.lost = ""
-        if injection.spot.place.pod and injection.held is None:
-            await self._said(blocking(_hold, injection))
+        comment = rules.format_comment(key, self.type)
+        injection.may_be_active = True
+        injection.lost_reason = ""
+        if injection.location.namespace.pod and injection.namespace_fd is None:
+            await self._translate_errors(run_blocking(_pin_namespace, injection))
         await self.prepare(injection, parameters)
-        rule_spec = rules.Use(self._table, injection.name, comment, packet_match, self.deed(parameters))
-        text = rules.rules_text(rule_spec, _left(lease_end))
-        await self._said(self._putting.do((injection.spot.place, text)))
-        injection.until = lease_end
-        injection.put = True
+        rule_spec = rules.RuleSpec(self._table, injection.name, comment, packet_match, self.packet_action(parameters))
+        text = rules.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
+        await self._translate_errors(self._install_batcher.submit((injection.location.namespace, text)))
+        injection.expires_at = lease_end
+        injection.is_installed = True
         if host_names:
 
             async def add_addresses(addresses: list[Network]) -> None:
-                self._check(parameters, injection.spot, addresses, cluster_endpoints)
+                self._checked_match(parameters, injection.location, addresses, cluster_endpoints)
                 await check(addresses)
-                hosts = rules.hosts_text(self._table, injection.name, addresses)
-                await self._said(blocking(refill_sets, injection.spot.place, hosts, self._host.inherited))
+                hosts = rules.render_host_sets(self._table, injection.name, addresses)
+                await self._translate_errors(
+                    run_blocking(refill_sets, injection.location.namespace, hosts, self._host.inherited_fds)
+                )
 
-            injection.watch = names.NameWatch(host_names, networks, add_addresses)
+            injection.host_watcher = names.HostWatcher(host_names, networks, add_addresses)
 
-    def _check(
-        self, parameters: P, location: Spot, networks: Sequence[Network], cluster: Sequence[tuple[guard.Address, int]]
-    ) -> Traffic:
+    def _checked_match(
+        self,
+        parameters: P,
+        location: TargetLocation,
+        networks: Sequence[Network],
+        cluster: Sequence[tuple[guard.Address, int]],
+    ) -> PacketMatch:
         """Return the complete packet match, including hosts. Raises `Refused` if it would isolate the peer."""
-        packet_match = self.traffic(parameters, location.interface)
+        packet_match = self.packet_match(parameters, location.interface)
         if parameters.remote_hosts is not None:
             packet_match = replace(packet_match, hosts=tuple(networks))
-        if not location.disarmed and not location.place.pod:  # A pod may be isolated completely.
-            self.look_at_net(parameters, packet_match, location.place.own, cluster)
+        if not location.allows_self_harm and not location.namespace.pod:  # A pod may be isolated completely.
+            self.check_self_isolation(parameters, packet_match, location.namespace.is_own, cluster)
         return packet_match
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Run the undo steps as the reaper would, and return the rules' counters as the effect."""
-        injection = self._uses.get((key, target))
+        injection = self._injections.get((key, target))
         if injection is None:
             return {"touched": 0}
-        injection.put = False
-        await self._stop_watch(injection)
+        injection.is_installed = False
+        await self._stop_host_watcher(injection)
         problems = []
         for step in reversed(injection.steps):
             try:
-                await self._undo(injection, step)
+                await self._run_undo_step(injection, step)
             except RevertFailed as error:
                 problems.append(str(error))
         if problems:
             raise RevertFailed("; ".join(problems))
-        injection.on = False
-        return dict(injection.counted)
+        injection.may_be_active = False
+        return dict(injection.effect)
 
-    async def _undo(self, injection: Use, step: Step) -> None:
-        step = {**step, "path": injection.spot.place.path}
+    async def _run_undo_step(self, injection: NetworkInjection, step: UndoStep) -> None:
+        step = {**step, "path": injection.location.namespace.path}
         if step["do"] == "network.rules":
-            await self._deleting.do((injection, step))
+            await self._delete_batcher.submit((injection, step))
         else:
-            await blocking(undo.remove_queue, step)
+            await run_blocking(undo.remove_qdisc, step)
 
     async def renew(self, lease_end: float) -> None:
         """Extend the lease of the rules, in one batch per namespace. Expired rules are not revived."""
-        by_namespace: dict[Place, dict[str, Use]] = {}
-        for injection in self._uses.values():
-            if injection.put and not injection.lost and rules.to_renew(injection.until, lease_end):
-                by_namespace.setdefault(injection.spot.place, {})[injection.name] = injection
+        by_namespace: dict[NetNamespace, dict[str, NetworkInjection]] = {}
+        for injection in self._injections.values():
+            if (
+                injection.is_installed
+                and not injection.lost_reason
+                and rules.needs_renewal(injection.expires_at, lease_end)
+            ):
+                by_namespace.setdefault(injection.location.namespace, {})[injection.name] = injection
         failure = None
         for namespace, injections in by_namespace.items():
             try:
-                renewal = partial(nftables.renew, self._table, list(injections), _left(lease_end))
-                expired = await blocking(places.inside, namespace, renewal)
+                renewal = partial(nftables.renew, self._table, list(injections), _remaining_lease_seconds(lease_end))
+                expired = await run_blocking(places.call_in, namespace, renewal)
                 for name, injection in injections.items():
-                    injection.until = lease_end
-                    if name in expired and injection.put:
-                        injection.lost = "its rules in nftables have lapsed, or were deleted"
-            except PlaceGone as error:
+                    injection.expires_at = lease_end
+                    if name in expired and injection.is_installed:
+                        injection.lost_reason = "its rules in nftables have lapsed, or were deleted"
+            except NamespaceGoneError as error:
                 for injection in injections.values():
-                    injection.lost = str(error)
-            except CommandFailed as error:
+                    injection.lost_reason = str(error)
+            except CommandError as error:
                 failure = str(error)
         if failure:
             raise InjectionFailed(f"the lease of the rules cannot be extended: {failure}")
 
-    async def lost(self) -> Lost:
+    async def ended_early(self) -> EndedInjections:
         """Return the injections that could not be renewed because their rules are gone."""
-        return {key_and_target: injection.lost for key_and_target, injection in self._uses.items() if injection.lost}
+        return {
+            key_and_target: injection.lost_reason
+            for key_and_target, injection in self._injections.items()
+            if injection.lost_reason
+        }
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the current values of the injection's counters."""
-        injection = self._uses.get((key, target))
-        if injection is None or not injection.on:
+        injection = self._injections.get((key, target))
+        if injection is None or not injection.may_be_active:
             return {"touched": 0}
         try:
-            current = await blocking(undo.counted, injection.spot.place, self._table, injection.name)
-        except (CommandFailed, PlaceGone):
+            current = await run_blocking(undo.read_effect, injection.location.namespace, self._table, injection.name)
+        except (CommandError, NamespaceGoneError):
             current = {"touched": 0}
-        total = dict(injection.counted)
+        total = dict(injection.effect)
         effects.add(total, current)
         return total
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection and release its namespace."""
-        injection = self._uses.pop((key, target), None)
+        injection = self._injections.pop((key, target), None)
         if injection is not None:
-            await self._stop_watch(injection)
-            if injection.held is not None:
-                os.close(injection.held)
+            await self._stop_host_watcher(injection)
+            if injection.namespace_fd is not None:
+                os.close(injection.namespace_fd)
 
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return this peer's active rules in its own namespace, in named ones, and in those that it uses."""
-        by_name = {injection.name: key_and_target for key_and_target, injection in self._uses.items()}
-        namespaces = [injection.spot.place for injection in self._uses.values()]
-        live_keys = await blocking(scan.live_uses, self._table, self.type, namespaces)
+        by_name = {injection.name: key_and_target for key_and_target, injection in self._injections.items()}
+        namespaces = [injection.location.namespace for injection in self._injections.values()]
+        live_keys = await run_blocking(scan.find_live_injections, self._table, self.type, namespaces)
         return [by_name.get(name, (key, f"network:{name}")) for name, key in live_keys.items()]
 
     @staticmethod
-    async def _said(operation: Awaitable[object]) -> None:
+    async def _translate_errors(operation: Awaitable[object]) -> None:
         try:
             await operation
-        except PlaceGone as error:
+        except NamespaceGoneError as error:
             raise NotFound(str(error)) from None
-        except CommandFailed as error:
+        except CommandError as error:
             raise InjectionFailed(f"nftables rejected the rules: {error}") from None
 
     @staticmethod
-    async def _stop_watch(injection: Use) -> None:
-        if injection.watch is not None:
-            await injection.watch.stop()
-            injection.watch = None
+    async def _stop_host_watcher(injection: NetworkInjection) -> None:
+        if injection.host_watcher is not None:
+            await injection.host_watcher.stop()
+            injection.host_watcher = None
 
 
-def _hold(injection: Use) -> None:
+def _pin_namespace(injection: NetworkInjection) -> None:
     """Keep the injection's namespace open.
 
     The descriptor is stored by the worker thread itself, because the awaiting task may be canceled.
     """
-    injection.held = places.opened(injection.spot.place)
-    injection.spot = replace(
-        injection.spot, place=replace(injection.spot.place, path=f"/proc/self/fd/{injection.held}")
+    injection.namespace_fd = places.open_namespace(injection.location.namespace)
+    injection.location = replace(
+        injection.location,
+        namespace=replace(injection.location.namespace, path=f"/proc/self/fd/{injection.namespace_fd}"),
     )
 
 
-def _delete(batch: Sequence[tuple[Use, Step]]) -> list[dict[str, int] | Exception]:
+def _delete_rules_batch(batch: Sequence[tuple[NetworkInjection, UndoStep]]) -> list[dict[str, int] | Exception]:
     """Delete the rules of several injections.
 
     The final counters are stored by the worker thread itself, because the awaiting task may be canceled.
@@ -317,11 +343,11 @@ def _delete(batch: Sequence[tuple[Use, Step]]) -> list[dict[str, int] | Exceptio
     outcomes = undo.delete_rules([step for _, step in batch])
     for (injection, _), outcome in zip(batch, outcomes, strict=True):
         if isinstance(outcome, dict):
-            effects.add(injection.counted, outcome)
+            effects.add(injection.effect, outcome)
     return list(outcomes)
 
 
-def _left(lease_end: float) -> float:
+def _remaining_lease_seconds(lease_end: float) -> float:
     seconds = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
     if seconds <= 0:
         raise Refused("the lease has ended")

@@ -13,19 +13,19 @@ from typing import Final
 
 from raftchaos.address import parse_address
 from raftchaos.errors import Refused
-from raftchaos.faults.network.rules import Ports, Traffic
-from raftchaos.model.safety import DISARM
+from raftchaos.faults.network.rules import PacketMatch, Ports
+from raftchaos.model.safety import DISARM_HINT
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
-HINT: Final = f"name other hosts or ports, or {DISARM}"
-_MANY: Final = 0.1
+HINT: Final = f"name other hosts or ports, or {DISARM_HINT}"
+_MAX_EPHEMERAL_FRACTION: Final = 0.1
 """The fraction of the ephemeral ports that a rule may match while still leaving enough for the cluster."""
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
-def split_cluster(addresses: Iterable[str]) -> tuple[list[tuple[Address, int]], list[tuple[str, int]]]:
+def split_cluster_addresses(addresses: Iterable[str]) -> tuple[list[tuple[Address, int]], list[tuple[str, int]]]:
     """Split the cluster's HOST:PORT addresses into those with an IP address and those with a host name.
 
     The first list also contains each of the cluster's ports on the loopback addresses.
@@ -42,8 +42,8 @@ def split_cluster(addresses: Iterable[str]) -> tuple[list[tuple[Address, int]], 
     return [*ip_endpoints, *((network[0], port) for port in ports for network in _LOOPBACK_HOSTS)], named_endpoints
 
 
-def check(
-    packet_match: Traffic, *, own: bool, cluster: Sequence[tuple[Address, int]], ephemeral: tuple[int, int]
+def check_packet_match(
+    packet_match: PacketMatch, *, own: bool, cluster: Sequence[tuple[Address, int]], ephemeral: tuple[int, int]
 ) -> None:
     """Raise `Refused`, with the reason, if a fault must not affect the matched packets.
 
@@ -52,14 +52,14 @@ def check(
         cluster: The addresses and ports of all peers, with host names resolved.
         ephemeral: The first and last source port of outgoing connections.
     """
-    if packet_match.broad:
+    if packet_match.is_unrestricted:
         raise Refused("the fault names neither a host nor a port, so it would cut off everything", hint=HINT)
     if not own:
         return
-    if not packet_match.ports and not packet_match.local_ports and _is_loopback(packet_match):
+    if not packet_match.ports and not packet_match.local_ports and _matches_loopback(packet_match):
         raise Refused("the fault would cut this peer off from loopback", hint=HINT)
     for address, port in cluster:
-        if _touches(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
+        if _matches_peer_traffic(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
             raise Refused(
                 f"the fault would cut this peer off from its own cluster: it affects its traffic with {address} "
                 f"(port {port})",
@@ -67,7 +67,7 @@ def check(
             )
 
 
-def check_names(unresolvable: Iterable[str]) -> None:
+def check_peer_names(unresolvable: Iterable[str]) -> None:
     """Raise `Refused` if there are names of peers that the fault would make unresolvable."""
     if names := sorted(unresolvable):
         raise Refused(
@@ -75,7 +75,7 @@ def check_names(unresolvable: Iterable[str]) -> None:
         )
 
 
-def _is_loopback(packet_match: Traffic) -> bool:
+def _matches_loopback(packet_match: PacketMatch) -> bool:
     return packet_match.interface == "lo" or any(
         network.overlaps(loopback)
         for network in packet_match.hosts or ()
@@ -84,19 +84,21 @@ def _is_loopback(packet_match: Traffic) -> bool:
     )
 
 
-def _touches(
-    packet_match: Traffic, address: Address, port: int, cluster_ports: Iterable[int], ephemeral: tuple[int, int]
+def _matches_peer_traffic(
+    packet_match: PacketMatch, address: Address, port: int, cluster_ports: Iterable[int], ephemeral: tuple[int, int]
 ) -> bool:
-    if packet_match.protocol in ("udp", "icmp") or not _reaches(packet_match, address):
+    if packet_match.protocol in ("udp", "icmp") or not _matches_address(packet_match, address):
         return False
-    matches_outbound = _has(packet_match.ports, port) and _most(packet_match.local_ports, ephemeral)
-    matches_inbound = any(_has(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports) and _most(
-        packet_match.ports, ephemeral
+    matches_outbound = _matches_port(packet_match.ports, port) and _matches_many_ephemeral_ports(
+        packet_match.local_ports, ephemeral
     )
+    matches_inbound = any(
+        _matches_port(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports
+    ) and _matches_many_ephemeral_ports(packet_match.ports, ephemeral)
     return matches_outbound or matches_inbound
 
 
-def _reaches(packet_match: Traffic, address: Address) -> bool:
+def _matches_address(packet_match: PacketMatch, address: Address) -> bool:
     """Return whether packets to a remote address can match. Its interface is known only for loopback."""
     if packet_match.hosts is not None and not any(
         network.version == address.version and address in network for network in packet_match.hosts
@@ -107,14 +109,14 @@ def _reaches(packet_match: Traffic, address: Address) -> bool:
     return packet_match.hosts is not None or packet_match.loopback or not address.is_loopback
 
 
-def _has(ports: Ports, port: int) -> bool:
+def _matches_port(ports: Ports, port: int) -> bool:
     return not ports or any(first <= port <= last for first, last in ports)
 
 
-def _most(ports: Ports, ephemeral: tuple[int, int]) -> bool:
+def _matches_many_ephemeral_ports(ports: Ports, ephemeral: tuple[int, int]) -> bool:
     """Return whether `ports` covers more than the tolerated fraction of the ephemeral range."""
     if not ports:
         return True
     low, high = ephemeral
     covered = sum(max(0, min(last, high) - max(first, low) + 1) for first, last in ports)
-    return covered > _MANY * (high - low + 1)
+    return covered > _MAX_EPHEMERAL_FRACTION * (high - low + 1)

@@ -6,34 +6,40 @@ from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from raftchaos.faults.base import Host
-from raftchaos.faults.network.fault import RulesFault
-from raftchaos.faults.network.rules import Deed, Traffic
+from raftchaos.faults.network.fault import NftFault
+from raftchaos.faults.network.rules import PacketAction, PacketMatch
 from raftchaos.model.faults import FaultType
 from raftchaos.model.parameters.network import NetworkParameters, port_range
 
-P = TypeVar("P", bound=NetworkParameters)
+NetworkParametersT = TypeVar("NetworkParametersT", bound=NetworkParameters)
 
 
-class HostsFault(RulesFault[P], Generic[P]):
+class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT]):
     """A fault that needs only nftables rules. Its target is `network:<selected packets>`."""
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host, make_action: Callable[[P], Deed]) -> None:
+    def __init__(
+        self,
+        catalogue: FaultType,
+        parameters: type[NetworkParametersT],
+        host: Host,
+        make_action: Callable[[NetworkParametersT], PacketAction],
+    ) -> None:
         """Create the fault. `make_action` derives the packet action from the parameters."""
         super().__init__(catalogue, parameters, host)
-        self._deed = make_action
+        self._make_action = make_action
 
-    def traffic(self, parameters: P, interface: str) -> Traffic:
+    def packet_match(self, parameters: NetworkParametersT, interface: str) -> PacketMatch:
         """Return the conditions that the parameters specify."""
-        return traffic_of(parameters, interface, getattr(parameters, "direction", "outgoing"))
+        return build_packet_match(parameters, interface, getattr(parameters, "direction", "outgoing"))
 
-    def deed(self, parameters: P) -> Deed:
+    def packet_action(self, parameters: NetworkParametersT) -> PacketAction:
         """Return the action that was configured for this fault type."""
-        return self._deed(parameters)
+        return self._make_action(parameters)
 
 
-def traffic_of(parameters: NetworkParameters, interface: str, direction: str) -> Traffic:
+def build_packet_match(parameters: NetworkParameters, interface: str, direction: str) -> PacketMatch:
     """Convert parameters into the conditions that select packets, except for the remote hosts."""
-    return Traffic(
+    return PacketMatch(
         interface=interface,
         protocol=parameters.protocol or "",
         ports=tuple(port_range(port) for port in parameters.ports or ()),

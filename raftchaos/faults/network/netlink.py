@@ -14,40 +14,40 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raftchaos.faults.network.places import CommandFailed
+from raftchaos.faults.network.places import CommandError
 
-_NETFILTER: Final = 12
-_NFTABLES: Final = 10
-_BEGIN = 0x10
-_END = 0x11
-_ERROR = 2
-_DONE = 3
-_REQUEST = 0x1
-_ACKNOWLEDGE = 0x4
-_DUMP = 0x300
-_INTERRUPTED: Final = 0x10
+_NETLINK_NETFILTER: Final = 12
+_NFNL_SUBSYS_NFTABLES: Final = 10
+_NFNL_MSG_BATCH_BEGIN = 0x10
+_NFNL_MSG_BATCH_END = 0x11
+_NLMSG_ERROR = 2
+_NLMSG_DONE = 3
+_NLM_F_REQUEST = 0x1
+_NLM_F_ACK = 0x4
+_NLM_F_DUMP = 0x300
+_NLM_F_DUMP_INTR: Final = 0x10
 """The flag that says that the rules changed during a dump."""
-_INET: Final = 1
-_NESTED: Final = 0x8000
+_NFPROTO_INET: Final = 1
+_NLA_F_NESTED: Final = 0x8000
 _NLA_TYPE_MASK: Final = 0x3FFF
-_ANSWER: Final = 64 * 1024  # The kernel fills at most half of this.
-_BUFFER: Final = 4 * 1024 * 1024
-_FORCED: Final = (32, 33)  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
-_NO_ECHO: Final = (270, 10)  # SOL_NETLINK, NETLINK_CAP_ACK: errors do not echo the request.
-_TIMEOUT: Final = 1.0
-_TRIES: Final = 5
+_MAX_DATAGRAM_BYTES: Final = 64 * 1024  # The kernel fills at most half of this.
+_SOCKET_BUFFER_BYTES: Final = 4 * 1024 * 1024
+_FORCE_BUFFER_OPTIONS: Final = (32, 33)  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
+_CAP_ACK_OPTION: Final = (270, 10)  # SOL_NETLINK, NETLINK_CAP_ACK: errors do not echo the request.
+_TIMEOUT_SECONDS: Final = 1.0
+_MAX_DUMP_ATTEMPTS: Final = 5
 
-_HEAD: Final = struct.Struct("=HH")
+_ATTRIBUTE_HEADER: Final = struct.Struct("=HH")
 
-Message = tuple[int, int, bytes]
+NetlinkMessage = tuple[int, int, bytes]
 """The type, flags and body of a message."""
 
 
-class Changed(CommandFailed):
+class GenerationChangedError(CommandError):
     """The rules have changed since the generation that a transaction expected."""
 
 
-def transact(groups: Sequence[Sequence[Message]], generation: bytes = b"") -> dict[int, int]:
+def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"") -> dict[int, int]:
     """Send groups of messages as one atomic transaction.
 
     Returns:
@@ -56,26 +56,36 @@ def transact(groups: Sequence[Sequence[Message]], generation: bytes = b"") -> di
     Raises:
         GenerationChangedError: `generation` is given and is no longer the current one.
     """
-    batch = [_message(_BEGIN, 0, 0, field(1, generation) if generation else b"", subsystem=_NFTABLES)]
+    batch = [
+        _encode_message(
+            _NFNL_MSG_BATCH_BEGIN,
+            0,
+            0,
+            encode_attribute(1, generation) if generation else b"",
+            subsystem=_NFNL_SUBSYS_NFTABLES,
+        )
+    ]
     for index, group in enumerate(groups, 1):
-        batch += [_message(_NFTABLES << 8 | kind, flags, index, body) for kind, flags, body in group]
+        batch += [_encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, index, body) for kind, flags, body in group]
     errors: dict[int, int] = {}
-    with _opened() as sock:
+    with _open_socket() as sock:
         try:
-            sock.send(b"".join([*batch, _message(_END, 0, 0, b"", subsystem=_NFTABLES)]))
+            sock.send(
+                b"".join([*batch, _encode_message(_NFNL_MSG_BATCH_END, 0, 0, b"", subsystem=_NFNL_SUBSYS_NFTABLES)])
+            )
             while True:  # The kernel has queued all replies by the time `send` returns.
-                for kind, _, sequence, body in messages(sock.recv(_ANSWER, socket.MSG_DONTWAIT)):
-                    error_number = -struct.unpack_from("=i", body)[0] if kind == _ERROR else 0
+                for kind, _, sequence, body in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)):
+                    error_number = -struct.unpack_from("=i", body)[0] if kind == _NLMSG_ERROR else 0
                     if error_number == errno.ERESTART:
-                        raise Changed("nftables has changed")
+                        raise GenerationChangedError("nftables has changed")
                     if error_number and (sequence == 0 or error_number == errno.EPERM):
-                        raise failed(error_number)
+                        raise kernel_error(error_number)
                     if error_number:
                         errors.setdefault(sequence - 1, error_number)
         except BlockingIOError:
             return errors
         except OSError as error:
-            raise failed(error.errno or 0) from None
+            raise kernel_error(error.errno or 0) from None
 
 
 def dump(kind: int, body: bytes = b"") -> list[bytes]:
@@ -83,68 +93,68 @@ def dump(kind: int, body: bytes = b"") -> list[bytes]:
     is_consistent = False
     replies = list[bytes]()
     attempts = 0
-    while not is_consistent and attempts < _TRIES:
-        is_consistent, replies = _asked(kind, _DUMP, body)
+    while not is_consistent and attempts < _MAX_DUMP_ATTEMPTS:
+        is_consistent, replies = _request(kind, _NLM_F_DUMP, body)
         attempts += 1
     return replies
 
 
 def get(kind: int, body: bytes = b"") -> list[bytes]:
     """Return the object that `body` identifies, as a list of replies."""
-    return _asked(kind, _ACKNOWLEDGE, body)[1]
+    return _request(kind, _NLM_F_ACK, body)[1]
 
 
-def _asked(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
+def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
     """Send a request, and return whether the replies are consistent, and their attributes."""
     is_consistent = True
     replies = list[bytes]()
-    with _opened() as sock:
-        sock.settimeout(_TIMEOUT)
+    with _open_socket() as sock:
+        sock.settimeout(_TIMEOUT_SECONDS)
         try:
-            sock.send(_message(_NFTABLES << 8 | kind, flags, 1, body))
+            sock.send(_encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, 1, body))
             while True:
-                for reply_type, reply_flags, _, reply in messages(sock.recv(_ANSWER)):
-                    is_consistent = is_consistent and not reply_flags & _INTERRUPTED
-                    error_number = -struct.unpack_from("=i", reply)[0] if reply_type == _ERROR else 0
+                for reply_type, reply_flags, _, reply in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES)):
+                    is_consistent = is_consistent and not reply_flags & _NLM_F_DUMP_INTR
+                    error_number = -struct.unpack_from("=i", reply)[0] if reply_type == _NLMSG_ERROR else 0
                     if error_number:
-                        raise failed(error_number)
-                    if reply_type in (_DONE, _ERROR):
+                        raise kernel_error(error_number)
+                    if reply_type in (_NLMSG_DONE, _NLMSG_ERROR):
                         return is_consistent, replies
                     replies.append(reply[4:])
         except OSError as error:
-            raise failed(error.errno or errno.ETIMEDOUT) from None
+            raise kernel_error(error.errno or errno.ETIMEDOUT) from None
 
 
 @contextlib.contextmanager
-def _opened() -> Iterator[socket.socket]:
+def _open_socket() -> Iterator[socket.socket]:
     try:
-        sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETFILTER)
+        sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
     except OSError as error:
-        raise failed(error.errno or 0) from None
+        raise kernel_error(error.errno or 0) from None
     with sock:
-        sock.setsockopt(*_NO_ECHO, 1)
+        sock.setsockopt(*_CAP_ACK_OPTION, 1)
         with contextlib.suppress(OSError):  # The default size is enough for the batches that are sent here.
-            for option in _FORCED:
-                sock.setsockopt(socket.SOL_SOCKET, option, _BUFFER)
+            for option in _FORCE_BUFFER_OPTIONS:
+                sock.setsockopt(socket.SOL_SOCKET, option, _SOCKET_BUFFER_BYTES)
         yield sock
 
 
-def failed(error_number: int) -> CommandFailed:
+def kernel_error(error_number: int) -> CommandError:
     """Return the exception for one of the kernel's error numbers."""
     description = os.strerror(error_number)
     capability_hint = " (CAP_NET_ADMIN)" if error_number == errno.EPERM else ""
-    return CommandFailed(f"the kernel's nftables said: {description}{capability_hint}", output=description)
+    return CommandError(f"the kernel's nftables said: {description}{capability_hint}", output=description)
 
 
 # ---- Encoding and decoding
 
 
-def _message(kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0) -> bytes:
-    header = struct.pack("=IHHII", 20 + len(body), kind, flags | _REQUEST, sequence, 0)
-    return header + struct.pack(">BBH", 0 if subsystem else _INET, 0, subsystem) + body
+def _encode_message(kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0) -> bytes:
+    header = struct.pack("=IHHII", 20 + len(body), kind, flags | _NLM_F_REQUEST, sequence, 0)
+    return header + struct.pack(">BBH", 0 if subsystem else _NFPROTO_INET, 0, subsystem) + body
 
 
-def messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
+def parse_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
     """Yield the type, flags, sequence number and body of each message in a datagram."""
     offset = 0
     while offset < len(data):
@@ -158,13 +168,13 @@ def _align(length: int) -> int:
     return (length + 3) & ~3
 
 
-def field(kind: int, value: bytes | str, *, nested: bool = False) -> bytes:
+def encode_attribute(kind: int, value: bytes | str, *, nested: bool = False) -> bytes:
     """Encode an attribute. A string is terminated with a zero byte."""
     data = value.encode() + b"\0" if isinstance(value, str) else value
-    return struct.pack("=HH", 4 + len(data), kind | (_NESTED if nested else 0)) + data + b"\0" * (-len(data) % 4)
+    return struct.pack("=HH", 4 + len(data), kind | (_NLA_F_NESTED if nested else 0)) + data + b"\0" * (-len(data) % 4)
 
 
-def fields(data: bytes) -> dict[int, bytes]:
+def parse_attributes(data: bytes) -> dict[int, bytes]:
     """Return the values of all attributes by type."""
     attributes = {}
     offset = 0
@@ -175,18 +185,18 @@ def fields(data: bytes) -> dict[int, bytes]:
     return attributes
 
 
-def field_of(data: bytes, kind: int) -> bytes:
+def find_attribute(data: bytes, kind: int) -> bytes:
     """Return the value of the first attribute of a type, or empty bytes. Faster than `parse_attributes`."""
     offset = 0
     while offset + 4 <= len(data):
-        length, attribute_type = _HEAD.unpack_from(data, offset)
+        length, attribute_type = _ATTRIBUTE_HEADER.unpack_from(data, offset)
         if attribute_type & _NLA_TYPE_MASK == kind:
             return data[offset + 4 : offset + length]
         offset += _align(max(length, 4))
     return b""
 
 
-def only(data: bytes, kinds: Sequence[int]) -> bytes:
+def filter_attributes(data: bytes, kinds: Sequence[int]) -> bytes:
     """Return only the attributes of the given types, still encoded."""
     selected = b""
     offset = 0
@@ -199,6 +209,6 @@ def only(data: bytes, kinds: Sequence[int]) -> bytes:
     return selected
 
 
-def text(data: bytes) -> str:
+def decode_string(data: bytes) -> str:
     """Decode the value of a string attribute."""
     return data.rstrip(b"\0").decode(errors="replace")

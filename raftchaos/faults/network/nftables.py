@@ -18,8 +18,16 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.faults.network import netlink
-from raftchaos.faults.network.netlink import Changed, Message, field, field_of, fields, only, text
-from raftchaos.faults.network.places import CommandFailed
+from raftchaos.faults.network.netlink import (
+    GenerationChangedError,
+    NetlinkMessage,
+    decode_string,
+    encode_attribute,
+    filter_attributes,
+    find_attribute,
+    parse_attributes,
+)
+from raftchaos.faults.network.places import CommandError
 
 # The NFT_MSG_* message types of linux/netfilter/nf_tables.h, followed by two netlink flags.
 _NEW_TABLE = 0
@@ -44,14 +52,14 @@ _DELETE_OBJECT = 20
 _CREATE = 0x400
 _APPEND = 0x800
 _PROTOCOLS: Final = (2, 10)
-"""NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
-_COUNTER: Final = field(3, struct.pack(">I", 1))
-_TOGETHER: Final = 250
+"""NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `list_live` set."""
+_COUNTER_TYPE_ATTRIBUTE: Final = encode_attribute(3, struct.pack(">I", 1))
+_MAX_BATCH_SIZE: Final = 250
 """The limit on injections per transaction, so that the kernel's replies fit into a default socket buffer."""
-_SET_NUMBER: Final = 10
-_COMMENT: Final = 7
+_NFTA_SET_ID: Final = 10
+_UDATA_SET_COMMENT: Final = 7
 """The type of the comment within the user data that libnftnl attaches to a set."""
-_HOLDS: Final = (
+_EXPORTED_OBJECT_TYPES: Final = (
     (_GET_TABLE, _NEW_TABLE, (1, 2, 6)),
     (_GET_OBJECT, _NEW_OBJECT, (1, 2, 3, 4, 8)),
     (_GET_SET, _NEW_SET, (1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 15)),
@@ -62,47 +70,55 @@ _HOLDS: Final = (
 Each entry holds the message that lists the objects, the message that creates one, and the attributes to copy. The
 kernel reports more attributes than these, but rejects some of them in a request.
 """
-_PARTS: Final = ((_DELETE_CHAIN, _GET_CHAIN, 3), (_DELETE_SET, _GET_SET, 2), (_DELETE_OBJECT, _GET_OBJECT, 2))
+_INJECTION_OBJECT_TYPES: Final = (
+    (_DELETE_CHAIN, _GET_CHAIN, 3),
+    (_DELETE_SET, _GET_SET, 2),
+    (_DELETE_OBJECT, _GET_OBJECT, 2),
+)
 """The object types that an injection owns: the delete message, the list message, and the name attribute."""
-_TRIES: Final = 20
+_MAX_DELETE_ATTEMPTS: Final = 20
 
 
-def tables() -> list[str]:
+def list_tables() -> list[str]:
     """Return the names of all tables of the inet family."""
-    return [text(fields(body)[1]) for body in netlink.dump(_GET_TABLE)]
+    return [decode_string(parse_attributes(body)[1]) for body in netlink.dump(_GET_TABLE)]
 
 
-def live(table: str) -> dict[str, str]:
+def list_live(table: str) -> dict[str, str]:
     """Return the comment of each active injection in a table, by injection name."""
     comments = {}
-    for body in _there(_GET_SET, field(1, table)):
-        attributes = fields(body)
-        name, _, suffix = text(attributes[2]).partition(".")
+    for body in _query(_GET_SET, encode_attribute(1, table)):
+        attributes = parse_attributes(body)
+        name, _, suffix = decode_string(attributes[2]).partition(".")
         if suffix == "live" and is_live(table, name):
-            comments[name] = _comment(attributes.get(13, b""))
+            comments[name] = _parse_comment(attributes.get(13, b""))
     return comments
 
 
 def is_live(table: str, name: str) -> bool:
-    """Return whether an injection's rules are active, which means that its `live` set has elements."""
-    return any(fields(body).get(3) for body in _there(_GET_ELEMENT, _live(table, name)))
+    """Return whether an injection's rules are active, which means that its `list_live` set has elements."""
+    return any(parse_attributes(body).get(3) for body in _query(_GET_ELEMENT, _live_set_attributes(table, name)))
 
 
-def counters(table: str) -> dict[str, dict[str, tuple[int, int]]]:
+def read_table_counters(table: str) -> dict[str, dict[str, tuple[int, int]]]:
     """Return the (packets, bytes) of all counters in a table, by injection name and counter name."""
     counts: dict[str, dict[str, tuple[int, int]]] = {}
-    for body in _there(_GET_OBJECT, field(1, table) + _COUNTER):
-        name, _, counter_name = text(fields(body)[2]).partition(".")
-        counts.setdefault(name, {})[counter_name] = _count(body)
+    for body in _query(_GET_OBJECT, encode_attribute(1, table) + _COUNTER_TYPE_ATTRIBUTE):
+        name, _, counter_name = decode_string(parse_attributes(body)[2]).partition(".")
+        counts.setdefault(name, {})[counter_name] = _parse_counter(body)
     return counts
 
 
-def counters_of(table: str, name: str, counter_names: Sequence[str]) -> dict[str, tuple[int, int]]:
+def read_counters(table: str, name: str, counter_names: Sequence[str]) -> dict[str, tuple[int, int]]:
     """Return the (packets, bytes) of the given counters of one injection, skipping those that do not exist."""
     counts = {}
     for counter_name in counter_names:
-        for body in _there(_GET_OBJECT, field(1, table) + field(2, f"{name}.{counter_name}") + _COUNTER, single=True):
-            counts[counter_name] = _count(body)
+        for body in _query(
+            _GET_OBJECT,
+            encode_attribute(1, table) + encode_attribute(2, f"{name}.{counter_name}") + _COUNTER_TYPE_ATTRIBUTE,
+            single=True,
+        ):
+            counts[counter_name] = _parse_counter(body)
     return counts
 
 
@@ -117,29 +133,29 @@ def delete(table: str, names: Sequence[str]) -> dict[str, str]:
     """
     failures: dict[str, str] = {}
     to_delete = set(names)
-    for _ in range(_TRIES + len(names) // _TOGETHER):
-        generation = fields(netlink.get(_GET_GENERATION)[0])[1]
-        objects = _uses(table)
+    for _ in range(_MAX_DELETE_ATTEMPTS + len(names) // _MAX_BATCH_SIZE):
+        generation = parse_attributes(netlink.get(_GET_GENERATION)[0])[1]
+        objects = _list_injection_objects(table)
         empties_table = objects.keys() <= to_delete
         existing = [name for name in objects if name in to_delete]
-        batch = existing if empties_table else existing[:_TOGETHER]
+        batch = existing if empties_table else existing[:_MAX_BATCH_SIZE]
         groups = (
-            [[(_DELETE_TABLE, 0, field(1, table))]]
+            [[(_DELETE_TABLE, 0, encode_attribute(1, table))]]
             if empties_table
-            else [_deletion(table, objects[name]) for name in batch]
+            else [_deletion_messages(table, objects[name]) for name in batch]
         )
         try:
             errors = netlink.transact(groups, generation) if groups else {}
-        except Changed:
+        except GenerationChangedError:
             continue
         if empties_table:
             is_deleted = errors.get(0, errno.ENOENT) == errno.ENOENT
             return {} if is_deleted else dict.fromkeys(batch, os.strerror(errors[0]))
-        failures |= _said(batch, errors)
+        failures |= _describe_errors(batch, errors)
         to_delete -= failures.keys()
         if not errors and batch == existing:
             return failures
-    raise CommandFailed("the nftables ruleset keeps changing")
+    raise CommandError("the nftables ruleset keeps changing")
 
 
 def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
@@ -150,17 +166,17 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
         renewed.
     """
     milliseconds = struct.pack(">Q", max(1, int(timeout * 1000)))
-    old_elements = _elements(b"")
-    new_elements = _elements(field(4, milliseconds))
+    old_elements = _live_elements(b"")
+    new_elements = _live_elements(encode_attribute(4, milliseconds))
     failures: dict[str, str] = {}
-    for start in range(0, len(names), _TOGETHER):
-        batch = {name: _live(table, name) for name in names[start : start + _TOGETHER]}
+    for start in range(0, len(names), _MAX_BATCH_SIZE):
+        batch = {name: _live_set_attributes(table, name) for name in names[start : start + _MAX_BATCH_SIZE]}
         while batch:
             groups = [
                 [(_DELETE_ELEMENT, 0, live_set + old_elements), (_NEW_ELEMENT, _CREATE, live_set + new_elements)]
                 for live_set in batch.values()
             ]
-            errors = _said(list(batch), netlink.transact(groups))
+            errors = _describe_errors(list(batch), netlink.transact(groups))
             if not errors:
                 break
             failures |= errors
@@ -168,99 +184,109 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
     return failures
 
 
-def lapse(table: str, name: str) -> None:
+def expire(table: str, name: str) -> None:
     """Deactivate an injection as if its lease had ended. A missing injection is not an error."""
-    netlink.transact([[(_DELETE_ELEMENT, 0, _live(table, name) + _elements(b""))]])
+    netlink.transact([[(_DELETE_ELEMENT, 0, _live_set_attributes(table, name) + _live_elements(b""))]])
 
 
-def everything() -> list[Message]:
+def export_ruleset() -> list[NetlinkMessage]:
     """Return messages that recreate all tables of the inet family when passed to `import_ruleset`."""
-    messages: list[Message] = []
+    messages: list[NetlinkMessage] = []
     elements: list[bytes] = []
-    for list_type, create_type, attribute_types in _HOLDS:
+    for list_type, create_type, attribute_types in _EXPORTED_OBJECT_TYPES:
         for number, body in enumerate(netlink.dump(list_type), 1):
             set_id = b""
             if create_type == _NEW_SET:
-                set_id = field(_SET_NUMBER, struct.pack(">I", number))
-                elements += netlink.dump(_GET_ELEMENT, only(body, (1, 2)))
-            messages.append((create_type, _CREATE, only(body, attribute_types) + set_id))
+                set_id = encode_attribute(_NFTA_SET_ID, struct.pack(">I", number))
+                elements += netlink.dump(_GET_ELEMENT, filter_attributes(body, (1, 2)))
+            messages.append((create_type, _CREATE, filter_attributes(body, attribute_types) + set_id))
             if create_type == _NEW_SET:
-                messages.append((_DELETE_ELEMENT, 0, only(body, (1, 2))))
+                messages.append((_DELETE_ELEMENT, 0, filter_attributes(body, (1, 2))))
             if create_type == _NEW_CHAIN:
-                messages.append((_DELETE_RULE, 0, only(body, (1,)) + field(2, fields(body)[3])))
-    messages += [(_NEW_ELEMENT, _CREATE, body) for body in elements if fields(body).get(3)]
-    return messages + [(_NEW_RULE, _CREATE | _APPEND, only(body, (1, 2, 4, 7))) for body in netlink.dump(_GET_RULE)]
+                messages.append(
+                    (_DELETE_RULE, 0, filter_attributes(body, (1,)) + encode_attribute(2, parse_attributes(body)[3]))
+                )
+    messages += [(_NEW_ELEMENT, _CREATE, body) for body in elements if parse_attributes(body).get(3)]
+    return messages + [
+        (_NEW_RULE, _CREATE | _APPEND, filter_attributes(body, (1, 2, 4, 7))) for body in netlink.dump(_GET_RULE)
+    ]
 
 
-def put(messages: Sequence[Message]) -> None:
+def import_ruleset(messages: Sequence[NetlinkMessage]) -> None:
     """Create the exported objects. The contents of existing sets and chains are replaced."""
     for error_number in netlink.transact([messages]).values():
-        raise netlink.failed(error_number)
+        raise netlink.kernel_error(error_number)
 
 
-def refill(messages: Sequence[Message]) -> None:
+def import_set_elements(messages: Sequence[NetlinkMessage]) -> None:
     """Replace the elements of existing sets with the exported ones, without creating any set."""
-    put([message for message in messages if message[0] in (_NEW_ELEMENT, _DELETE_ELEMENT)])
+    import_ruleset([message for message in messages if message[0] in (_NEW_ELEMENT, _DELETE_ELEMENT)])
 
 
-def _there(kind: int, body: bytes, *, single: bool = False) -> list[bytes]:
+def _query(kind: int, body: bytes, *, single: bool = False) -> list[bytes]:
     """Return the kernel's replies to a get or dump request, or an empty list if the object does not exist."""
     try:
         return netlink.get(kind, body) if single else netlink.dump(kind, body)
-    except CommandFailed as error:
-        if error.nothing_there:
+    except CommandError as error:
+        if error.is_not_found:
             return []
         raise
 
 
-def _uses(table: str) -> dict[str, list[tuple[int, bytes]]]:
+def _list_injection_objects(table: str) -> dict[str, list[tuple[int, bytes]]]:
     """Return the objects of each injection in a table, as pairs of delete message type and full name."""
     objects: dict[bytes, list[tuple[int, bytes]]] = {}
     encoded_table = table.encode() + b"\0"
-    for delete_type, list_type, name_attribute in _PARTS:
-        for body in _there(list_type, field(1, table)):
-            full_name = field_of(body, name_attribute)
+    for delete_type, list_type, name_attribute in _INJECTION_OBJECT_TYPES:
+        for body in _query(list_type, encode_attribute(1, table)):
+            full_name = find_attribute(body, name_attribute)
             prefix, _, suffix = full_name.partition(b".")
-            if suffix and field_of(body, 1) == encoded_table:  # The kernel lists the chains of all tables.
+            if suffix and find_attribute(body, 1) == encoded_table:  # The kernel lists the chains of all tables.
                 objects.setdefault(prefix, []).append((delete_type, full_name))
-    return {text(prefix): entries for prefix, entries in objects.items()}
+    return {decode_string(prefix): entries for prefix, entries in objects.items()}
 
 
-def _deletion(table: str, objects: Sequence[tuple[int, bytes]]) -> list[Message]:
+def _deletion_messages(table: str, objects: Sequence[tuple[int, bytes]]) -> list[NetlinkMessage]:
     """Return the messages that delete an injection's objects. Rules come first, as they refer to the rest."""
-    table_attribute = field(1, table)
+    table_attribute = encode_attribute(1, table)
     messages = [
-        (_DELETE_RULE, 0, table_attribute + field(2, full_name)) for kind, full_name in objects if kind == _DELETE_CHAIN
+        (_DELETE_RULE, 0, table_attribute + encode_attribute(2, full_name))
+        for kind, full_name in objects
+        if kind == _DELETE_CHAIN
     ]
     for kind, full_name in objects:
-        name_attribute = field(3, full_name) if kind == _DELETE_CHAIN else field(2, full_name)
-        messages.append((kind, 0, table_attribute + name_attribute + (_COUNTER if kind == _DELETE_OBJECT else b"")))
+        name_attribute = encode_attribute(3, full_name) if kind == _DELETE_CHAIN else encode_attribute(2, full_name)
+        messages.append(
+            (kind, 0, table_attribute + name_attribute + (_COUNTER_TYPE_ATTRIBUTE if kind == _DELETE_OBJECT else b""))
+        )
     return messages
 
 
-def _said(names: Sequence[str], errors: dict[int, int]) -> dict[str, str]:
+def _describe_errors(names: Sequence[str], errors: dict[int, int]) -> dict[str, str]:
     return {names[index]: os.strerror(number) for index, number in errors.items()}
 
 
-def _live(table: str, name: str) -> bytes:
-    return field(1, table) + field(2, f"{name}.live")
+def _live_set_attributes(table: str, name: str) -> bytes:
+    return encode_attribute(1, table) + encode_attribute(2, f"{name}.live")
 
 
-def _elements(extra_attributes: bytes) -> bytes:
-    keys = (field(1, field(1, bytes([protocol])), nested=True) for protocol in _PROTOCOLS)
-    return field(3, b"".join(field(1, key + extra_attributes, nested=True) for key in keys), nested=True)
+def _live_elements(extra_attributes: bytes) -> bytes:
+    keys = (encode_attribute(1, encode_attribute(1, bytes([protocol])), nested=True) for protocol in _PROTOCOLS)
+    return encode_attribute(
+        3, b"".join(encode_attribute(1, key + extra_attributes, nested=True) for key in keys), nested=True
+    )
 
 
-def _count(body: bytes) -> tuple[int, int]:
-    counts = fields(fields(body)[4])
+def _parse_counter(body: bytes) -> tuple[int, int]:
+    counts = parse_attributes(parse_attributes(body)[4])
     return int.from_bytes(counts[2], "big"), int.from_bytes(counts[1], "big")
 
 
-def _comment(user_data: bytes) -> str:
+def _parse_comment(user_data: bytes) -> str:
     """Return the comment from a set's user data, a list of type (one byte), length (one byte) and value."""
     offset = 0
     while offset + 2 <= len(user_data):
-        if user_data[offset] == _COMMENT:
-            return text(user_data[offset + 2 : offset + 2 + user_data[offset + 1]])
+        if user_data[offset] == _UDATA_SET_COMMENT:
+            return decode_string(user_data[offset + 2 : offset + 2 + user_data[offset + 1]])
         offset += 2 + user_data[offset + 1]
     return ""

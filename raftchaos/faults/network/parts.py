@@ -9,55 +9,55 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 
-class Parts:
+class NftScriptBuilder:
     """A builder of an idempotent `nft` script: existing objects are flushed and then refilled."""
 
     def __init__(self, table: str, prefix: str) -> None:
         self._table = table
-        self._fault = prefix
-        self._made: dict[str, None] = {f"add table inet {table}": None}
+        self._prefix = prefix
+        self._declarations: dict[str, None] = {f"add table inet {table}": None}
         self._rules: list[str] = []
 
-    def live(self, comment: str, timeout: float) -> None:
-        """Add the `live` set, which every rule checks first. Its elements expire after `timeout` seconds."""
+    def add_live_set(self, comment: str, timeout: float) -> None:
+        """Add the `add_live_set` set, which every rule checks first. Its elements expire after `timeout` seconds."""
         milliseconds = max(1, int(timeout * 1000))
         definition = f'typeof meta nfproto; flags timeout; comment "{comment}"'
-        self.set("live", definition, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])
+        self.add_set("live", definition, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])
 
-    def set(self, name: str, definition: str, elements: Sequence[str], *, shared: bool = False) -> str:
+    def add_set(self, name: str, definition: str, elements: Sequence[str], *, shared: bool = False) -> str:
         """Add a set, and return the expression by which rules refer to it."""
-        full_name = name if shared else self.name(name)
-        self._make("set", full_name, definition)
+        full_name = name if shared else self.qualified_name(name)
+        self._declare("set", full_name, definition)
         if elements:
-            self._made[f"add element inet {self._table} {full_name} {{ {', '.join(elements)} }}"] = None
+            self._declarations[f"add element inet {self._table} {full_name} {{ {', '.join(elements)} }}"] = None
         return f"@{full_name}"
 
-    def counter(self, name: str) -> None:
+    def add_counter(self, name: str) -> None:
         """Add a named counter."""
-        self._made[f"add counter inet {self._table} {self.name(name)}"] = None
+        self._declarations[f"add counter inet {self._table} {self.qualified_name(name)}"] = None
 
-    def chain(self, name: str, rules: Sequence[str], hook_spec: str = "", *, shared: bool = False) -> str:
+    def add_chain(self, name: str, rules: Sequence[str], hook_spec: str = "", *, shared: bool = False) -> str:
         """Add a chain and return its full name. For a base chain, `hook_spec` comes from `base_chain_spec`."""
-        full_name = name if shared else self.name(name)
-        self._make("chain", full_name, hook_spec)
+        full_name = name if shared else self.qualified_name(name)
+        self._declare("chain", full_name, hook_spec)
         self._rules += [f"add rule inet {self._table} {full_name} {rule}" for rule in rules]
         return full_name
 
-    def name(self, suffix: str) -> str:
+    def qualified_name(self, suffix: str) -> str:
         """Return the full name of one of the injection's objects."""
-        return f"{self._fault}.{suffix}"
+        return f"{self._prefix}.{suffix}"
 
-    def text(self) -> str:
+    def render(self) -> str:
         """Return the script. All chains are declared before the rules that jump to them."""
-        return "\n".join([*self._made, *self._rules, ""])
+        return "\n".join([*self._declarations, *self._rules, ""])
 
-    def _make(self, object_type: str, name: str, definition: str) -> None:
-        self._made[f"add {object_type} inet {self._table} {name}" + (f" {{ {definition}; }}" if definition else "")] = (
-            None
-        )
-        self._made[f"flush {object_type} inet {self._table} {name}"] = None
+    def _declare(self, object_type: str, name: str, definition: str) -> None:
+        self._declarations[
+            f"add {object_type} inet {self._table} {name}" + (f" {{ {definition}; }}" if definition else "")
+        ] = None
+        self._declarations[f"flush {object_type} inet {self._table} {name}"] = None
 
 
-def base(kind: str, hook: str, priority: int) -> str:
+def base_chain_spec(kind: str, hook: str, priority: int) -> str:
     """Return the definition that attaches a chain to a netfilter hook with the given priority."""
     return f"type {kind} hook {hook} priority {priority}; policy accept"

@@ -9,14 +9,14 @@ from collections.abc import Sequence
 from functools import partial
 
 from raftchaos.faults.network import nftables, places
-from raftchaos.faults.network.netlink import Message
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
+from raftchaos.faults.network.netlink import NetlinkMessage
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
 
-Said = tuple[Place, str]
+NamespacedScript = tuple[NetNamespace, str]
 """A namespace and the `nft -f` script that creates rules in it."""
 
 
-def put_rules(scripts: Sequence[Said], fds: Sequence[int] = ()) -> list[Exception | None]:
+def install_rules(scripts: Sequence[NamespacedScript], fds: Sequence[int] = ()) -> list[Exception | None]:
     """Install several scripts, in one batch per namespace. `nft` inherits `fds`.
 
     Returns:
@@ -27,35 +27,35 @@ def put_rules(scripts: Sequence[Said], fds: Sequence[int] = ()) -> list[Exceptio
     for namespace in dict.fromkeys(namespace for namespace, _ in scripts):
         indexes = [index for index, (script_namespace, _) in enumerate(scripts) if script_namespace == namespace]
         try:
-            _put(namespace, "".join(scripts[index][1] for index in indexes), fds)
-        except (CommandFailed, PlaceGone) as error:
+            _install_script(namespace, "".join(scripts[index][1] for index in indexes), fds)
+        except (CommandError, NamespaceGoneError) as error:
             for index in indexes:
-                errors[index] = error if len(indexes) == 1 else put_rules([scripts[index]], fds)[0]
+                errors[index] = error if len(indexes) == 1 else install_rules([scripts[index]], fds)[0]
     return errors
 
 
-def _put(namespace: Place, script: str, fds: Sequence[int]) -> None:
-    with contextlib.suppress(CommandFailed):
-        messages = places.in_an_empty_one(partial(_said, script, fds))
-        places.inside(namespace, partial(nftables.put, messages))
+def _install_script(namespace: NetNamespace, script: str, fds: Sequence[int]) -> None:
+    with contextlib.suppress(CommandError):
+        messages = places.call_in_empty_namespace(partial(_compile_script, script, fds))
+        places.call_in(namespace, partial(nftables.import_ruleset, messages))
         return
     # Fall back to plain `nft`, which needs no new namespace and gives better error messages.
     places.run(namespace, ["nft", "-f", "-"], script, fds)
 
 
-def refill_sets(namespace: Place, script: str, fds: Sequence[int] = ()) -> None:
+def refill_sets(namespace: NetNamespace, script: str, fds: Sequence[int] = ()) -> None:
     """Replace the elements of existing sets with those of a script that creates only these sets.
 
     Raises `NamespaceGoneError` or `CommandError`.
     """
-    with contextlib.suppress(CommandFailed):
-        messages = places.in_an_empty_one(partial(_said, script, fds))
-        places.inside(namespace, partial(nftables.refill, messages))
+    with contextlib.suppress(CommandError):
+        messages = places.call_in_empty_namespace(partial(_compile_script, script, fds))
+        places.call_in(namespace, partial(nftables.import_set_elements, messages))
         return
     lines = [line for line in script.splitlines() if not line.startswith(("add table ", "add set "))]
     places.run(namespace, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
 
 
-def _said(script: str, fds: Sequence[int]) -> list[Message]:
-    places.run(places.own(), ["nft", "-f", "-"], script, fds)
-    return nftables.everything()
+def _compile_script(script: str, fds: Sequence[int]) -> list[NetlinkMessage]:
+    places.run(places.own_namespace(), ["nft", "-f", "-"], script, fds)
+    return nftables.export_ruleset()

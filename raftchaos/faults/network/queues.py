@@ -27,43 +27,43 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.faults.network import places
-from raftchaos.faults.network.places import CommandFailed, Place
+from raftchaos.faults.network.places import CommandError, NetNamespace
 
 LIMIT: Final = "limit"
 DELAY: Final = "delay"
-LIMITED: Final = "10"
-DELAYED: Final = "20"
-BOTH: Final = "30"
-_LINK: Final = "1"
-_BORROWED: Final = "1000bps"
+LIMITED_CLASS: Final = "10"
+DELAYED_CLASS: Final = "20"
+COMBINED_CLASS: Final = "30"
+_LINK_CLASS: Final = "1"
+_GUARANTEED_RATE: Final = "1000bps"
 """The rate of a child class without borrowing. It is negligible, so that the link's rate applies."""
-_RATE: Final = "rate 12500000000bps"
+_UNLIMITED_RATE: Final = "rate 12500000000bps"
 """A rate of 100 Gbit/s. In `tc`, "bps" means bytes per second."""
-_UNBOUND: Final = "ceil 12500000000bps cburst 10mb quantum 65536"
+_UNLIMITED_CEIL: Final = "ceil 12500000000bps cburst 10mb quantum 65536"
 """A ceiling of 100 Gbit/s."""
 _QUEUE_SECONDS: Final = 0.2
 """The length of a limited class's queue, as the time that it takes to drain."""
-_QUEUE_PACKETS: Final = 10
+_MIN_QUEUE_PACKETS: Final = 10
 """The minimum length of that queue, in packets of the largest size."""
-_AT_ONCE: Final = 65_536
+_MAX_GSO_BYTES: Final = 65_536
 """The largest unsegmented packet that the kernel passes to a qdisc."""
-_UNFELT: Final = "rate 125000000bps"
+_SEGMENTING_RATE: Final = "rate 125000000bps"
 """1 Gbit/s, far above the rate of any link whose queue is short enough to need segmentation."""
 _BURST_SECONDS: Final = 0.004
 _MIN_BURST_BYTES: Final = 3_000
-_DELAYED_PACKETS: Final = 100_000
-_WAITING_PACKETS: Final = 100
-_NOBODYS: Final = ("0:", "ffff:")
+_NETEM_QUEUE_PACKETS: Final = 100_000
+_FIFO_QUEUE_PACKETS: Final = 100
+_KERNEL_HANDLES: Final = ("0:", "ffff:")
 """The handles of an interface's default qdisc and of the ingress qdisc."""
 _SIOCGIFMTU: Final = 0x8921
-_turn: Final = threading.Lock()
+_qdisc_lock: Final = threading.Lock()
 """Held between reading a qdisc and changing it, because limits and delays are changed from different threads.
 
 The lock is normally held for a few milliseconds, and for a second at most.
 """
 
 
-class ForeignQueue(Exception):
+class ForeignQdiscError(Exception):
     """The interface has a qdisc that this peer did not configure. The message describes it."""
 
 
@@ -73,13 +73,13 @@ def handle_of(owner: str) -> str:
     return f"{0x8000 + number % 0x7F00:x}:"
 
 
-def classes_of(handle: str, part: str) -> list[tuple[str, str]]:
+def class_transitions(handle: str, part: str) -> list[tuple[str, str]]:
     """Return how a part's rules reclassify packets, as pairs of current class ("" for any) and new class."""
-    own_class, other_class = (LIMITED, DELAYED) if part == LIMIT else (DELAYED, LIMITED)
-    return [(handle + other_class, handle + BOTH), ("", handle + own_class)]
+    own_class, other_class = (LIMITED_CLASS, DELAYED_CLASS) if part == LIMIT else (DELAYED_CLASS, LIMITED_CLASS)
+    return [(handle + other_class, handle + COMBINED_CLASS), ("", handle + own_class)]
 
 
-def check(namespace: Place, interface: str, handle: str) -> set[str] | None:
+def read_classes(namespace: NetNamespace, interface: str, handle: str) -> set[str] | None:
     """Return the peer's leaf classes on an interface, or None if its qdisc is not installed.
 
     Raises `ForeignQdiscError`, `NamespaceGoneError` or `CommandError`.
@@ -92,117 +92,130 @@ def check(namespace: Place, interface: str, handle: str) -> set[str] | None:
             is_installed = True
         elif parent.startswith(handle):
             classes.add(parent.removeprefix(handle))  # Each leaf class has its own qdisc.
-        elif qdisc["handle"] not in _NOBODYS:
+        elif qdisc["handle"] not in _KERNEL_HANDLES:
             position = "root" if qdisc.get("root") else f"parent {parent}"
-            raise ForeignQueue(f"{qdisc['kind']} {qdisc['handle']} {position}")
+            raise ForeignQdiscError(f"{qdisc['kind']} {qdisc['handle']} {position}")
     return classes if is_installed else None
 
 
-def limit(namespace: Place, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int] = ()) -> None:
+def add_limit(
+    namespace: NetNamespace, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int] = ()
+) -> None:
     """Add the rate limit. `tc` inherits `fds`. Raises the same errors as `read_classes`."""
-    with _turn:
-        _limit(namespace, interface, handle, bytes_per_second, fds)
+    with _qdisc_lock:
+        _add_limit(namespace, interface, handle, bytes_per_second, fds)
 
 
-def _limit(namespace: Place, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int]) -> None:
-    classes = check(namespace, interface, handle)
+def _add_limit(namespace: NetNamespace, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int]) -> None:
+    classes = read_classes(namespace, interface, handle)
     rate = f"{bytes_per_second}bps"
     burst = str(max(_MIN_BURST_BYTES, int(bytes_per_second * _BURST_SECONDS)))
-    mtu = places.inside(namespace, lambda: _mtu(interface))
-    queue_bytes = max(int(bytes_per_second * _QUEUE_SECONDS), _QUEUE_PACKETS * mtu)
+    mtu = places.call_in(namespace, lambda: _mtu(interface))
+    queue_bytes = max(int(bytes_per_second * _QUEUE_SECONDS), _MIN_QUEUE_PACKETS * mtu)
     # A short queue would drop an unsegmented packet of up to 64 KiB as a whole. tbf splits such packets, and its own
     # rate is too high to matter.
-    queue = "bfifo" if queue_bytes >= _QUEUE_PACKETS * _AT_ONCE else f"tbf {_UNFELT} burst {2 * mtu}"
+    queue = "bfifo" if queue_bytes >= _MIN_QUEUE_PACKETS * _MAX_GSO_BYTES else f"tbf {_SEGMENTING_RATE} burst {2 * mtu}"
     link_options = f"rate {rate} ceil {rate} burst {burst} cburst {burst} quantum 1514"
-    child_options = f"rate {_BORROWED} ceil {rate} cburst {burst} quantum 1514"
-    _tc(
+    child_options = f"rate {_GUARANTEED_RATE} ceil {rate} cburst {burst} quantum 1514"
+    _run_tc(
         namespace,
-        *_root(interface, handle, classes),
-        _class(interface, handle, "", _LINK, link_options),
-        _class(interface, handle, _LINK, LIMITED, child_options),
-        _leaf(interface, handle, LIMITED, f"{queue} limit {queue_bytes}"),
+        *_root_commands(interface, handle, classes),
+        _class_command(interface, handle, "", _LINK_CLASS, link_options),
+        _class_command(interface, handle, _LINK_CLASS, LIMITED_CLASS, child_options),
+        _leaf_command(interface, handle, LIMITED_CLASS, f"{queue} limit {queue_bytes}"),
         fds=fds,
     )
 
 
-def delay(namespace: Place, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int] = ()) -> None:
+def add_delay(
+    namespace: NetNamespace, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int] = ()
+) -> None:
     """Add the delay, with `netem` as netem's arguments. `tc` inherits `fds`. Raises as `read_classes` does."""
-    with _turn:
-        _delay(namespace, interface, handle, netem, fds)
+    with _qdisc_lock:
+        _add_delay(namespace, interface, handle, netem, fds)
 
 
-def _delay(namespace: Place, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int]) -> None:
-    classes = check(namespace, interface, handle)
-    leaf = f"netem {' '.join(netem)} limit {_DELAYED_PACKETS}"
+def _add_delay(namespace: NetNamespace, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int]) -> None:
+    classes = read_classes(namespace, interface, handle)
+    leaf = f"netem {' '.join(netem)} limit {_NETEM_QUEUE_PACKETS}"
     # The kernel does not accept a second netem next to one that duplicates packets.
-    combined_leaf = f"pfifo limit {_WAITING_PACKETS}" if "duplicate" in netem else leaf
-    _tc(
+    combined_leaf = f"pfifo limit {_FIFO_QUEUE_PACKETS}" if "duplicate" in netem else leaf
+    _run_tc(
         namespace,
-        *_root(interface, handle, classes),
+        *_root_commands(interface, handle, classes),
         *(
             []
-            if LIMITED in (classes or ())
-            else [_class(interface, handle, "", _LINK, f"{_RATE} burst 10mb {_UNBOUND}")]
+            if LIMITED_CLASS in (classes or ())
+            else [_class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")]
         ),
-        _class(interface, handle, "", DELAYED, f"{_RATE} burst 10mb {_UNBOUND}"),
-        _leaf(interface, handle, DELAYED, leaf),
-        _class(interface, handle, _LINK, BOTH, f"rate {_BORROWED} burst 1600 {_UNBOUND}"),
-        _leaf(interface, handle, BOTH, combined_leaf),
+        _class_command(interface, handle, "", DELAYED_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"),
+        _leaf_command(interface, handle, DELAYED_CLASS, leaf),
+        _class_command(
+            interface, handle, _LINK_CLASS, COMBINED_CLASS, f"rate {_GUARANTEED_RATE} burst 1600 {_UNLIMITED_CEIL}"
+        ),
+        _leaf_command(interface, handle, COMBINED_CLASS, combined_leaf),
         fds=fds,
     )
 
 
-def held_up(namespace: Place, interface: str, handle: str) -> int:
+def count_overlimits(namespace: NetNamespace, interface: str, handle: str) -> int:
     """Return how often the limit has delayed packets. Raises `NamespaceGoneError` or `CommandError`."""
     text = places.run(namespace, ["tc", "-s", "class", "show", "dev", interface])  # `tc` has no JSON for this.
     matches = re.findall(rf"^class htb {handle}(\w+) [^\n]*\n[^\n]*overlimits (\d+)", text, re.MULTILINE)
-    return sum(int(count) for name, count in matches if name in (LIMITED, BOTH))
+    return sum(int(count) for name, count in matches if name in (LIMITED_CLASS, COMBINED_CLASS))
 
 
-def name_of(namespace: Place, index: int) -> str | None:
+def interface_name(namespace: NetNamespace, index: int) -> str | None:
     """Return the current name of an interface, or None. Raises `NamespaceGoneError` or `CommandError`."""
-    return dict(places.inside(namespace, socket.if_nameindex)).get(index)
+    return dict(places.call_in(namespace, socket.if_nameindex)).get(index)
 
 
-def remove(namespace: Place, interface: str, handle: str, part: str) -> None:
+def remove_part(namespace: NetNamespace, interface: str, handle: str, part: str) -> None:
     """Remove the limit or the delay, and the whole qdisc with the last part. A missing qdisc is ignored."""
-    with _turn:
-        _remove(namespace, interface, handle, part)
+    with _qdisc_lock:
+        _remove_part(namespace, interface, handle, part)
 
 
-def _remove(namespace: Place, interface: str, handle: str, part: str) -> None:
+def _remove_part(namespace: NetNamespace, interface: str, handle: str, part: str) -> None:
     try:
-        classes = check(namespace, interface, handle)
-    except ForeignQueue:
+        classes = read_classes(namespace, interface, handle)
+    except ForeignQdiscError:
         return
     if classes is None:
         return
-    if (DELAYED if part == LIMIT else LIMITED) not in classes:
-        _tc(namespace, f"qdisc del dev {interface} root handle {handle}")
-    elif part == LIMIT and LIMITED in classes:
-        link = _class(interface, handle, "", _LINK, f"{_RATE} burst 10mb {_UNBOUND}")
-        _tc(namespace, link, _gone(interface, handle, LIMITED))
+    if (DELAYED_CLASS if part == LIMIT else LIMITED_CLASS) not in classes:
+        _run_tc(namespace, f"qdisc del dev {interface} root handle {handle}")
+    elif part == LIMIT and LIMITED_CLASS in classes:
+        link = _class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")
+        _run_tc(namespace, link, _delete_class_command(interface, handle, LIMITED_CLASS))
     elif part == DELAY:
-        _tc(namespace, *(_gone(interface, handle, name) for name in (BOTH, DELAYED) if name in classes))
+        _run_tc(
+            namespace,
+            *(
+                _delete_class_command(interface, handle, name)
+                for name in (COMBINED_CLASS, DELAYED_CLASS)
+                if name in classes
+            ),
+        )
 
 
-def _root(interface: str, handle: str, classes: set[str] | None) -> list[str]:
+def _root_commands(interface: str, handle: str, classes: set[str] | None) -> list[str]:
     return [f"qdisc add dev {interface} root handle {handle} htb default 0"] if classes is None else []
 
 
-def _class(interface: str, handle: str, parent: str, name: str, arguments: str) -> str:
+def _class_command(interface: str, handle: str, parent: str, name: str, arguments: str) -> str:
     return f"class replace dev {interface} parent {handle}{parent} classid {handle}{name} htb {arguments}"
 
 
-def _leaf(interface: str, handle: str, parent: str, arguments: str) -> str:
+def _leaf_command(interface: str, handle: str, parent: str, arguments: str) -> str:
     return f"qdisc replace dev {interface} parent {handle}{parent} {arguments}"
 
 
-def _gone(interface: str, handle: str, name: str) -> str:
+def _delete_class_command(interface: str, handle: str, name: str) -> str:
     return f"class del dev {interface} classid {handle}{name}"
 
 
-def _tc(namespace: Place, *lines: str, fds: Sequence[int] = ()) -> None:
+def _run_tc(namespace: NetNamespace, *lines: str, fds: Sequence[int] = ()) -> None:
     """Run several `tc` commands in one process, stopping at the first failure."""
     places.run(namespace, ["tc", "-batch", "-"], "\n".join([*lines, ""]), fds)
 
@@ -214,4 +227,4 @@ def _mtu(interface: str) -> int:
         try:
             return int(struct.unpack("16si12x", fcntl.ioctl(sock, _SIOCGIFMTU, request))[1])
         except OSError as error:
-            raise CommandFailed(f"the interface {interface} reports no MTU: {error.strerror}") from None
+            raise CommandError(f"the interface {interface} reports no MTU: {error.strerror}") from None

@@ -22,31 +22,31 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.faults.network.parts import Parts, base
+from raftchaos.faults.network.parts import NftScriptBuilder, base_chain_spec
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Ports = tuple[tuple[int, int], ...]
 
-TABLE: Final = "raftchaos_"
+TABLE_PREFIX: Final = "raftchaos_"
 """The common prefix of the table names of all peers."""
 INCOMING: Final = "incoming"
 OUTGOING: Final = "outgoing"
 PASSED: Final = "passed"
 """The counter of matched packets that a probabilistic fault let through."""
-BEFORE: Final = -300
+EARLY_PRIORITY: Final = -300
 """The priority of outgoing chains: raw, which precedes connection tracking and the host's own rules."""
-AFTER: Final = 300
+LATE_PRIORITY: Final = 300
 """The priority of incoming chains, which follows all of the host's own rules."""
-LOST: Final = 0x72616674
+DISCARD_MARK: Final = 0x72616674
 """The mark of a locally sent packet that was rerouted to loopback to be dropped there."""
 _FAMILIES: Final = (("ip", 4, "127.0.0.1"), ("ip6", 6, "::1"))
 COUNTERS: Final = (INCOMING, OUTGOING, PASSED, "dropped")
-_COMMENT: Final = 120
+_MAX_COMMENT_BYTES: Final = 120
 """Slightly less than the longest comment that `nft` accepts."""
 
 
 @dataclass(frozen=True, slots=True)
-class Traffic:
+class PacketMatch:
     """The conditions that select packets. A packet must meet all of them."""
 
     interface: str = ""
@@ -58,7 +58,7 @@ class Traffic:
     """The port ranges on this node."""
     hosts: tuple[Network, ...] | None = None
     """The remote hosts, or None for any host."""
-    named: bool = False
+    has_host_names: bool = False
     """Whether some hosts came from names, whose addresses may change."""
     incoming: bool = True
     outgoing: bool = True
@@ -66,44 +66,44 @@ class Traffic:
     """Whether to match loopback traffic even if no interface or host is specified."""
 
     @property
-    def broad(self) -> bool:
+    def is_unrestricted(self) -> bool:
         """Whether the match is restricted neither by host nor by port."""
         matches_any_host = self.hosts is None or any(network.prefixlen == 0 for network in self.hosts)
         return matches_any_host and not self.ports and not self.local_ports
 
 
 @dataclass(frozen=True, slots=True)
-class Deed:
+class PacketAction:
     """The nftables statements that are applied to matched packets, for each direction."""
 
     incoming: tuple[str, ...] = ()
     outgoing: tuple[str, ...] = ()
-    vanish: bool = False
+    drops_silently: bool = False
     """Whether outgoing packets are dropped without reporting an error to the local sender."""
 
 
 @dataclass(frozen=True, slots=True)
-class Use:
+class RuleSpec:
     """Everything that is needed to generate the rules of one injection."""
 
     table: str
     name: str
     comment: str
-    traffic: Traffic
-    deed: Deed
+    packet_match: PacketMatch
+    action: PacketAction
 
 
-def table_of(owner: str) -> str:
+def table_name(owner: str) -> str:
     """Return the name of a peer's table. It depends on the owner, since a machine may run several peers."""
-    return f"{TABLE}{hashlib.sha256(owner.encode()).hexdigest()[:8]}"
+    return f"{TABLE_PREFIX}{hashlib.sha256(owner.encode()).hexdigest()[:8]}"
 
 
-def name_of(fault: str, key: str, target: str) -> str:
+def injection_name(fault: str, key: str, target: str) -> str:
     """Return the prefix of the names of an injection's nftables objects."""
     return f"{fault}_{hashlib.sha256(f'{key} {target}'.encode()).hexdigest()[:16]}"
 
 
-def to_renew(expires_at: float, lease_end: float) -> bool:
+def needs_renewal(expires_at: float, lease_end: float) -> bool:
     """Return whether rules that expire at `expires_at` should be extended now.
 
     All faults are renewed at the same moment, once per second, because `nft` starts over whenever the rules change
@@ -112,12 +112,12 @@ def to_renew(expires_at: float, lease_end: float) -> bool:
     return int(lease_end) > int(expires_at)
 
 
-def comment_of(key: str, fault: str) -> str:
+def format_comment(key: str, fault: str) -> str:
     """Return the comment that records an injection's fault type and key."""
-    return f"{fault} {key}".replace('"', "'").encode()[:_COMMENT].decode(errors="ignore")
+    return f"{fault} {key}".replace('"', "'").encode()[:_MAX_COMMENT_BYTES].decode(errors="ignore")
 
 
-def described(comment: str) -> tuple[str, str]:
+def parse_comment(comment: str) -> tuple[str, str]:
     """Return the fault type and the key from a comment made by `format_comment`."""
     fault, _, key = comment.partition(" ")
     return fault, key
@@ -126,48 +126,48 @@ def described(comment: str) -> tuple[str, str]:
 # ---- Actions
 
 
-def dropping(percent: float) -> Deed:
+def drop_action(percent: float) -> PacketAction:
     """Return the action that silently drops a percentage of the packets."""
-    condition = _by_chance(percent)
+    condition = _probability_condition(percent)
     count_passed = () if percent >= 100 else (f"counter name {PASSED}",)
-    return Deed(
+    return PacketAction(
         (f"{condition}counter name {INCOMING} drop", *count_passed),
         (f"{condition}counter name {OUTGOING} drop", *count_passed),
         True,
     )
 
 
-_RESET: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
+_RESET_STATEMENT: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
 """Rejects TCP packets except for resets, because the fault's own resets to this node arrive over loopback."""
-_ANSWERS: Final = {
-    "tcpReset": (_RESET,),
+_REJECT_STATEMENTS: Final = {
+    "tcpReset": (_RESET_STATEMENT,),
     "portUnreachable": ("{} reject with icmpx type port-unreachable",),
     "hostUnreachable": ("{} reject with icmpx type host-unreachable",),
     "adminProhibited": ("{} reject with icmpx type admin-prohibited",),
-    "closed": (_RESET, "meta l4proto udp {} reject with icmpx type port-unreachable"),
+    "closed": (_RESET_STATEMENT, "meta l4proto udp {} reject with icmpx type port-unreachable"),
 }
 
 
-def rejecting(answer: str, percent: float = 100) -> Deed:
+def reject_action(answer: str, percent: float = 100) -> PacketAction:
     """Return the action that rejects a percentage of the packets with an error.
 
     Args:
         answer: "tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited", or "closed", which imitates a port
             without a listener.
     """
-    condition = _by_chance(percent)
+    condition = _probability_condition(percent)
     incoming, outgoing = (
-        tuple(template.format(f"{condition}counter name {name}") for template in _ANSWERS[answer])
+        tuple(template.format(f"{condition}counter name {name}") for template in _REJECT_STATEMENTS[answer])
         for name in (INCOMING, OUTGOING)
     )
-    return Deed(incoming, outgoing)
+    return PacketAction(incoming, outgoing)
 
 
-def _by_chance(percent: float) -> str:
+def _probability_condition(percent: float) -> str:
     return "" if percent >= 100 else f"numgen random mod 1000000 < {round(percent * 10_000)} "
 
 
-def policing(bytes_per_second: int, burst: int) -> tuple[str, ...]:
+def policing_statements(bytes_per_second: int, burst: int) -> tuple[str, ...]:
     """Return statements that drop incoming packets above a rate.
 
     The kernel's token bucket holds one second of traffic plus `burst` bytes.
@@ -178,7 +178,7 @@ def policing(bytes_per_second: int, burst: int) -> tuple[str, ...]:
     )
 
 
-def classifying(transitions: Sequence[tuple[str, str]]) -> tuple[str, ...]:
+def classifying_statements(transitions: Sequence[tuple[str, str]]) -> tuple[str, ...]:
     """Return statements that assign outgoing packets to classes of the peer's qdisc.
 
     Each transition is a pair of the packet's current class ("" for any) and its new class.
@@ -193,35 +193,35 @@ def classifying(transitions: Sequence[tuple[str, str]]) -> tuple[str, ...]:
 # ---- Rendering
 
 
-def rules_text(spec: Use, timeout: float) -> str:
+def render_rules(spec: RuleSpec, timeout: float) -> str:
     """Return the `nft -f` script that adds an injection's rules, active for `timeout` seconds."""
-    packet_match = spec.traffic
-    action = spec.deed
-    builder = Parts(spec.table, spec.name)
-    builder.live(spec.comment, timeout)
+    packet_match = spec.packet_match
+    action = spec.action
+    builder = NftScriptBuilder(spec.table, spec.name)
+    builder.add_live_set(spec.comment, timeout)
     all_statements = " ".join((*action.outgoing, *action.incoming))
     for name in COUNTERS:
         if f"counter name {name} " in f"{all_statements} ":
-            builder.counter(name)
+            builder.add_counter(name)
     if packet_match.outgoing and action.outgoing:
-        _outgoing(builder, packet_match, action)
+        _add_outgoing_chains(builder, packet_match, action)
     if packet_match.incoming and action.incoming:
-        statement = _doing(builder, "do_incoming", action.incoming)
-        incoming_rules = _finding(builder, packet_match, INCOMING, statement)
-        builder.chain("input", incoming_rules, base("filter", "input", AFTER))
-        builder.chain("forward_in", incoming_rules, base("filter", "forward", AFTER))
-    return builder.text()
+        statement = _action_statement(builder, "do_incoming", action.incoming)
+        incoming_rules = _matching_rules(builder, packet_match, INCOMING, statement)
+        builder.add_chain("input", incoming_rules, base_chain_spec("filter", "input", LATE_PRIORITY))
+        builder.add_chain("forward_in", incoming_rules, base_chain_spec("filter", "forward", LATE_PRIORITY))
+    return builder.render()
 
 
-def hosts_text(table: str, name: str, hosts: Sequence[Network]) -> str:
+def render_host_sets(table: str, name: str, hosts: Sequence[Network]) -> str:
     """Return the `nft -f` script for only the host sets of an injection."""
-    builder = Parts(table, name)
+    builder = NftScriptBuilder(table, name)
     for _, version, _ in _FAMILIES:
-        _hosts_set(builder, version, hosts)
-    return builder.text()
+        _add_hosts_set(builder, version, hosts)
+    return builder.render()
 
 
-def effect_of(counters: Mapping[str, tuple[int, int]]) -> dict[str, int]:
+def effect_from_counters(counters: Mapping[str, tuple[int, int]]) -> dict[str, int]:
     """Convert an injection's counters, given as (packets, bytes) by name, into its effect."""
     if not counters:
         return {"touched": 0}
@@ -239,63 +239,69 @@ def effect_of(counters: Mapping[str, tuple[int, int]]) -> dict[str, int]:
     return effect
 
 
-def _outgoing(builder: Parts, packet_match: Traffic, action: Deed) -> None:
-    forward_statement = output_statement = _doing(builder, "do_outgoing", action.outgoing)
-    if action.vanish:
-        output_statement = _doing(builder, "do_own", _vanishing(builder, action.outgoing))
-    chain_type = "route" if action.vanish else "filter"
-    builder.chain(
-        "output", _finding(builder, packet_match, OUTGOING, output_statement), base(chain_type, "output", BEFORE)
+def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, action: PacketAction) -> None:
+    forward_statement = output_statement = _action_statement(builder, "do_outgoing", action.outgoing)
+    if action.drops_silently:
+        output_statement = _action_statement(builder, "do_own", _silent_drop_statements(builder, action.outgoing))
+    chain_type = "route" if action.drops_silently else "filter"
+    builder.add_chain(
+        "output",
+        _matching_rules(builder, packet_match, OUTGOING, output_statement),
+        base_chain_spec(chain_type, "output", EARLY_PRIORITY),
     )
-    builder.chain(
-        "forward_out", _finding(builder, packet_match, OUTGOING, forward_statement), base("filter", "forward", BEFORE)
+    builder.add_chain(
+        "forward_out",
+        _matching_rules(builder, packet_match, OUTGOING, forward_statement),
+        base_chain_spec("filter", "forward", EARLY_PRIORITY),
     )
 
 
-def _vanishing(builder: Parts, statements: Sequence[str]) -> list[str]:
+def _silent_drop_statements(builder: NftScriptBuilder, statements: Sequence[str]) -> list[str]:
     """Rewrite drop statements so that a local sender does not notice the drop.
 
     A drop in the output hook is reported to the sender as EPERM, and TCP does not treat it as a loss. Locally sent
     packets are therefore rerouted to loopback and dropped when they arrive there.
     """
     reroute_rules = [f"{family} daddr set {address} accept" for family, _, address in _FAMILIES]
-    reroute_chain = builder.chain("away", reroute_rules, shared=True)
-    discard_hook = base("filter", "prerouting", BEFORE - 10)
-    builder.chain("swallow", [f"iif lo meta mark {LOST} drop"], discard_hook, shared=True)
-    reroute = f"meta mark set {LOST} notrack goto {reroute_chain}"
+    reroute_chain = builder.add_chain("away", reroute_rules, shared=True)
+    discard_hook = base_chain_spec("filter", "prerouting", EARLY_PRIORITY - 10)
+    builder.add_chain("swallow", [f"iif lo meta mark {DISCARD_MARK} drop"], discard_hook, shared=True)
+    reroute = f"meta mark set {DISCARD_MARK} notrack goto {reroute_chain}"
     return [
         statement.removesuffix("drop") + reroute if statement.endswith("drop") else statement
         for statement in statements
     ]
 
 
-def _doing(builder: Parts, name: str, statements: Sequence[str]) -> str:
+def _action_statement(builder: NftScriptBuilder, name: str, statements: Sequence[str]) -> str:
     """Return the statement that ends a matching rule: the only action, or a `goto` to a chain of several."""
-    qualified = [statement.replace("counter name ", f"counter name {builder.name('')}") for statement in statements]
-    return qualified[0] if len(qualified) == 1 else f"goto {builder.chain(name, qualified)}"
+    qualified = [
+        statement.replace("counter name ", f"counter name {builder.qualified_name('')}") for statement in statements
+    ]
+    return qualified[0] if len(qualified) == 1 else f"goto {builder.add_chain(name, qualified)}"
 
 
-def _finding(builder: Parts, packet_match: Traffic, direction: str, statement: str) -> list[str]:
+def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direction: str, statement: str) -> list[str]:
     """Return the rules for one direction: one per address family of the hosts, or one if any host matches."""
     is_outgoing = direction == OUTGOING
-    conditions = [f"meta nfproto @{builder.name('live')}"]
+    conditions = [f"meta nfproto @{builder.qualified_name('live')}"]
     interface_field = "oifname" if is_outgoing else "iifname"
     if packet_match.interface:
         conditions.append(f'{interface_field} "{packet_match.interface}"')
     elif packet_match.hosts is None and not packet_match.loopback:
         conditions.append(f'{interface_field} != "lo"')
-    conditions += _protocol(builder, packet_match)
+    conditions += _protocol_conditions(builder, packet_match)
     local_field, remote_field = ("sport", "dport") if is_outgoing else ("dport", "sport")
     for port_field, name, ports in (
         (remote_field, "ports", packet_match.ports),
         (local_field, "local_ports", packet_match.local_ports),
     ):
         if ports:
-            conditions.append(f"th {port_field} {_ports(builder, name, ports)}")
+            conditions.append(f"th {port_field} {_ports_expression(builder, name, ports)}")
     if packet_match.hosts is None:
         return [" ".join([*conditions, statement])]
     address_field = "daddr" if is_outgoing else "saddr"
-    hosts_by_family = [(family, _hosts(builder, version, packet_match)) for family, version, _ in _FAMILIES]
+    hosts_by_family = [(family, _hosts_expression(builder, version, packet_match)) for family, version, _ in _FAMILIES]
     return [
         " ".join([*conditions, f"{family} {address_field} {hosts}", statement])
         for family, hosts in hosts_by_family
@@ -303,35 +309,35 @@ def _finding(builder: Parts, packet_match: Traffic, direction: str, statement: s
     ]
 
 
-def _hosts(builder: Parts, version: int, packet_match: Traffic) -> str | None:
+def _hosts_expression(builder: NftScriptBuilder, version: int, packet_match: PacketMatch) -> str | None:
     """Return the address or set that matches the hosts of one IP version, or None if there are none."""
     hosts = [network for network in packet_match.hosts or () if network.version == version]
-    if packet_match.named or len(hosts) > 1 or any(network.num_addresses > 1 for network in hosts):
-        return _hosts_set(builder, version, hosts)
+    if packet_match.has_host_names or len(hosts) > 1 or any(network.num_addresses > 1 for network in hosts):
+        return _add_hosts_set(builder, version, hosts)
     return str(hosts[0].network_address) if hosts else None
 
 
-def _hosts_set(builder: Parts, version: int, hosts: Iterable[Network]) -> str:
+def _add_hosts_set(builder: NftScriptBuilder, version: int, hosts: Iterable[Network]) -> str:
     elements = [str(network) for network in hosts if network.version == version]
-    return builder.set(f"hosts{version}", f"type ipv{version}_addr; flags interval; auto-merge", elements)
+    return builder.add_set(f"hosts{version}", f"type ipv{version}_addr; flags interval; auto-merge", elements)
 
 
-def _protocol(builder: Parts, packet_match: Traffic) -> list[str]:
+def _protocol_conditions(builder: NftScriptBuilder, packet_match: PacketMatch) -> list[str]:
     if packet_match.protocol == "icmp":
-        return [f"meta l4proto {builder.set('icmp', 'type inet_proto', ['icmp', 'ipv6-icmp'], shared=True)}"]
+        return [f"meta l4proto {builder.add_set('icmp', 'type inet_proto', ['icmp', 'ipv6-icmp'], shared=True)}"]
     if packet_match.protocol:
         return [f"meta l4proto {packet_match.protocol}"]
     if packet_match.ports or packet_match.local_ports:
-        return [f"meta l4proto {builder.set('with_ports', 'type inet_proto', ['tcp', 'udp'], shared=True)}"]
+        return [f"meta l4proto {builder.add_set('with_ports', 'type inet_proto', ['tcp', 'udp'], shared=True)}"]
     return []
 
 
-def _ports(builder: Parts, name: str, ports: Ports) -> str:
-    ranges = [_range(port_range) for port_range in merged(ports)]
-    return ranges[0] if len(ranges) == 1 else builder.set(name, "type inet_service; flags interval", ranges)
+def _ports_expression(builder: NftScriptBuilder, name: str, ports: Ports) -> str:
+    ranges = [_format_port_range(port_range) for port_range in merge_port_ranges(ports)]
+    return ranges[0] if len(ranges) == 1 else builder.add_set(name, "type inet_service; flags interval", ranges)
 
 
-def merged(ports: Ports) -> Ports:
+def merge_port_ranges(ports: Ports) -> Ports:
     """Sort port ranges and merge those that overlap or touch, as nftables sets require."""
     ranges: list[tuple[int, int]] = []
     for first, last in sorted(ports):
@@ -342,5 +348,5 @@ def merged(ports: Ports) -> Ports:
     return tuple(ranges)
 
 
-def _range(ports: tuple[int, int]) -> str:
+def _format_port_range(ports: tuple[int, int]) -> str:
     return str(ports[0]) if ports[0] == ports[1] else f"{ports[0]}-{ports[1]}"

@@ -8,15 +8,15 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.network import nftables, places, rules
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
 
-_NAMESPACES: Final = 32
+_MAX_NAMESPACES: Final = 32
 """The limit on scanned namespaces, since each takes a few milliseconds. Those in use come first."""
 
 
-def live_uses(table: str, fault: str, in_use: Iterable[Place]) -> dict[str, str]:
+def find_live_injections(table: str, fault: str, in_use: Iterable[NetNamespace]) -> dict[str, str]:
     """Return the key of each active injection of a fault type, by injection name.
 
     The scan covers the peer's own namespace, the namespaces in `in_use`, and the named namespaces.
@@ -24,28 +24,28 @@ def live_uses(table: str, fault: str, in_use: Iterable[Place]) -> dict[str, str]
     Raises:
         HostEnvironmentError: The rules in the peer's own namespace cannot be read.
     """
-    peer_namespace = places.own()
+    peer_namespace = places.own_namespace()
     try:
-        keys = places.inside(peer_namespace, partial(_live, table, fault))
-    except (CommandFailed, PlaceGone) as error:
-        raise MachineUnusable(f"the rules in nftables cannot be read: {error}") from None
-    namespaces = dict.fromkeys([*in_use, *_with_names()])
-    for namespace in list(namespaces)[:_NAMESPACES]:
+        keys = places.call_in(peer_namespace, partial(_live_keys, table, fault))
+    except (CommandError, NamespaceGoneError) as error:
+        raise HostEnvironmentError(f"the rules in nftables cannot be read: {error}") from None
+    namespaces = dict.fromkeys([*in_use, *_named_namespaces()])
+    for namespace in list(namespaces)[:_MAX_NAMESPACES]:
         if namespace.inode != peer_namespace.inode:
-            with contextlib.suppress(CommandFailed, PlaceGone):
-                keys.update(places.inside(namespace, partial(_live, table, fault)))
+            with contextlib.suppress(CommandError, NamespaceGoneError):
+                keys.update(places.call_in(namespace, partial(_live_keys, table, fault)))
     return keys
 
 
-def _live(table: str, fault: str) -> dict[str, str]:
-    comments = {name: rules.described(comment) for name, comment in nftables.live(table).items()}
+def _live_keys(table: str, fault: str) -> dict[str, str]:
+    comments = {name: rules.parse_comment(comment) for name, comment in nftables.list_live(table).items()}
     return {name: key for name, (fault_type, key) in comments.items() if fault_type == fault}
 
 
-def _with_names() -> list[Place]:
+def _named_namespaces() -> list[NetNamespace]:
     namespaces = []
     with contextlib.suppress(OSError):
-        for path in sorted(Path(places.NAMED).iterdir()):
-            with contextlib.suppress(PlaceGone, PermissionError):
-                namespaces.append(places.named(path.name))
+        for path in sorted(Path(places.NAMED_NAMESPACES_DIR).iterdir()):
+            with contextlib.suppress(NamespaceGoneError, PermissionError):
+                namespaces.append(places.named_namespace(path.name))
     return namespaces

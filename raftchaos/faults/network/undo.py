@@ -13,7 +13,7 @@ from typing import Any
 
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.network import connections, nftables, places, queues, rules
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
 
 
 def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | RevertFailed]:
@@ -32,10 +32,12 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
     for (_, table), indexes in by_table.items():
         names = [str(steps[index]["name"]) for index in indexes]
         try:
-            counts, failures = places.inside(place_of(steps[indexes[0]]), partial(_delete, table, names))
-        except PlaceGone:
+            counts, failures = places.call_in(
+                namespace_of_step(steps[indexes[0]]), partial(_read_and_delete, table, names)
+            )
+        except NamespaceGoneError:
             continue
-        except CommandFailed as error:
+        except CommandError as error:
             counts = {}
             failures = dict.fromkeys(names, str(error))
         for index, name in zip(indexes, names, strict=True):
@@ -49,19 +51,19 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
     return results
 
 
-def _delete(table: str, names: list[str]) -> tuple[dict[str, dict[str, int]], dict[str, str]]:
+def _read_and_delete(table: str, names: list[str]) -> tuple[dict[str, dict[str, int]], dict[str, str]]:
     """Delete injections, and return the effects that could be read and the errors of failed deletions."""
     counters = {}
-    with contextlib.suppress(CommandFailed):  # Deleting the rules matters more than their counters.
+    with contextlib.suppress(CommandError):  # Deleting the rules matters more than their counters.
         if len(names) == 1:
-            counters = {names[0]: nftables.counters_of(table, names[0], rules.COUNTERS)}
+            counters = {names[0]: nftables.read_counters(table, names[0], rules.COUNTERS)}
         else:
-            counters = nftables.counters(table)
+            counters = nftables.read_table_counters(table)
     failures = nftables.delete(table, names)
-    return {name: rules.effect_of(counters[name]) for name in names if name in counters}, failures
+    return {name: rules.effect_from_counters(counters[name]) for name in names if name in counters}, failures
 
 
-def delete_use(step: dict[str, Any]) -> dict[str, int]:
+def delete_injection(step: dict[str, Any]) -> dict[str, int]:
     """Delete the rules of one injection and return its effect. Raises `RevertFailed`."""
     (result,) = delete_rules([step])
     if isinstance(result, RevertFailed):
@@ -69,61 +71,63 @@ def delete_use(step: dict[str, Any]) -> dict[str, int]:
     return result
 
 
-def end_calls(step: dict[str, Any]) -> dict[str, int]:
+def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
     """Delete the rules that redirect a pod's outgoing connections to the step's `port`.
 
     The redirected connections would hang without the rules, so they are closed first. The copies of the pod's keys in
     the step's `folder` are deleted too. Raises `RevertFailed`.
     """
-    with contextlib.suppress(RevertFailed, CommandFailed, PlaceGone):  # Deleting the rules matters more.
-        stop_turning(step)
-        places.inside(place_of(step), lambda: connections.close(connections.through_proxy(int(step["port"]))))
+    with contextlib.suppress(RevertFailed, CommandError, NamespaceGoneError):  # Deleting the rules matters more.
+        expire_rules(step)
+        places.call_in(namespace_of_step(step), lambda: connections.close(connections.list_proxied(int(step["port"]))))
     shutil.rmtree(step["folder"], ignore_errors=True)
-    return delete_use(step)
+    return delete_injection(step)
 
 
-def stop_turning(step: dict[str, Any]) -> None:
+def expire_rules(step: dict[str, Any]) -> None:
     """Deactivate an injection's rules without deleting them. Raises `RevertFailed`."""
     try:
-        with contextlib.suppress(PlaceGone):
-            places.inside(place_of(step), partial(nftables.lapse, str(step["table"]), str(step["name"])))
-    except CommandFailed as error:
+        with contextlib.suppress(NamespaceGoneError):
+            places.call_in(namespace_of_step(step), partial(nftables.expire, str(step["table"]), str(step["name"])))
+    except CommandError as error:
         raise RevertFailed(f"the rules {step['name']} cannot be turned off: {error}") from None
 
 
-def remove_queue(step: dict[str, Any]) -> dict[str, int]:
+def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:
     """Remove the step's `part` of the qdisc with the step's `handle`, and the qdisc with its last part.
 
     The interface is found by its `index`, because it may have been renamed. A missing interface or qdisc counts as
     reverted, and a foreign qdisc is left alone.
     """
-    namespace = place_of(step)
+    namespace = namespace_of_step(step)
     index = int(step["index"])
     interface: str | None = str(step["interface"])
     try:
-        interface = queues.name_of(namespace, index)
+        interface = queues.interface_name(namespace, index)
         if interface is not None:
-            _remove_queue(namespace, index, interface, step)
-    except PlaceGone:
+            _remove_qdisc_part(namespace, index, interface, step)
+    except NamespaceGoneError:
         return {}
-    except CommandFailed as error:
+    except CommandError as error:
         raise RevertFailed(f"the queueing discipline of {interface} cannot be reverted: {error}") from None
     return {}
 
 
-def _remove_queue(namespace: Place, index: int, interface: str, step: dict[str, Any]) -> None:
+def _remove_qdisc_part(namespace: NetNamespace, index: int, interface: str, step: dict[str, Any]) -> None:
     try:
-        queues.remove(namespace, interface, str(step["handle"]), str(step["part"]))
-    except CommandFailed as error:
-        if not error.nothing_there or queues.name_of(namespace, index) not in (None, interface):
+        queues.remove_part(namespace, interface, str(step["handle"]), str(step["part"]))
+    except CommandError as error:
+        if not error.is_not_found or queues.interface_name(namespace, index) not in (None, interface):
             raise  # The interface has just been renamed. The next attempt will find it.
 
 
-def counted(namespace: Place, table: str, name: str) -> dict[str, int]:
+def read_effect(namespace: NetNamespace, table: str, name: str) -> dict[str, int]:
     """Return an injection's effect so far. Raises `NamespaceGoneError` or `CommandError`."""
-    return rules.effect_of(places.inside(namespace, partial(nftables.counters_of, table, name, rules.COUNTERS)))
+    return rules.effect_from_counters(
+        places.call_in(namespace, partial(nftables.read_counters, table, name, rules.COUNTERS))
+    )
 
 
-def place_of(step: dict[str, Any]) -> Place:
+def namespace_of_step(step: dict[str, Any]) -> NetNamespace:
     """Return the network namespace that an undo step refers to."""
-    return Place(int(step["inode"]), str(step["path"]))
+    return NetNamespace(int(step["inode"]), str(step["path"]))

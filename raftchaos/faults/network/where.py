@@ -13,18 +13,18 @@ from typing import Any, Final
 from raftchaos.errors import NotFound, Refused, UsageError
 from raftchaos.faults import needs
 from raftchaos.faults.network import places
-from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
+from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.rules import Network
 from raftchaos.faults.processes import containers, pods
-from raftchaos.faults.processes.proc import first_of, processes
-from raftchaos.faults.processes.selecting import target as shortened
+from raftchaos.faults.processes.proc import iter_processes, oldest_pid
+from raftchaos.faults.processes.selecting import make_target_name as shortened
 from raftchaos.model.parameters.network import Namespace, NamespaceParameters
 from raftchaos.model.resolved import Pod
 
-_EPHEMERAL: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
+_EPHEMERAL_RANGE_FILE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 
-def place_of(selection: Namespace | None) -> Place:
+def resolve_namespace(selection: Namespace | None) -> NetNamespace:
     """Return the selected network namespace, or the peer's own if none is selected.
 
     Raises:
@@ -32,44 +32,46 @@ def place_of(selection: Namespace | None) -> Place:
         Refused: The peer lacks a capability, or the selected container shares the peer's network.
     """
     if selection is None:
-        return places.own()
+        return places.own_namespace()
     pid = selection.pid or 0
     if selection.container is not None:
-        pid = first_of(containers.processes_in(selection.container, processes()))
+        pid = oldest_pid(containers.container_pids(selection.container, iter_processes()))
     try:
-        net_namespace = places.named(selection.name) if selection.name is not None else places.of_process(pid)
-    except PlaceGone as error:
+        net_namespace = (
+            places.named_namespace(selection.name) if selection.name is not None else places.namespace_of_process(pid)
+        )
+    except NamespaceGoneError as error:
         raise NotFound(str(error), hint="`ip netns list` shows those with names; or give a pid") from None
     except PermissionError:
         raise Refused(
             f"this peer may not inspect the network namespace of process {pid}: it lacks the capability CAP_SYS_PTRACE",
             hint="start the peer as root",
         ) from None
-    if net_namespace.own and selection.container is not None:
+    if net_namespace.is_own and selection.container is not None:
         raise Refused(
             f"{selection.container} is in the same network as this peer",
             hint="leave `namespace` out if you mean the whole node",
         )
-    unsupported_reason = None if net_namespace.own else needs.why_not(["sysAdmin"])
+    unsupported_reason = None if net_namespace.is_own else needs.unsupported_reason(["sysAdmin"])
     if unsupported_reason:
-        raise Refused(f"the network namespace {selection.text()} cannot be entered: {unsupported_reason}")
+        raise Refused(f"the network namespace {selection.label()} cannot be entered: {unsupported_reason}")
     return net_namespace
 
 
-def places_of(selection: Namespace | None, target_pods: Sequence[Pod]) -> list[Place]:
+def resolve_namespaces(selection: Namespace | None, target_pods: Sequence[Pod]) -> list[NetNamespace]:
     """Return the network namespaces of the pods or, without pods, the selected namespace.
 
     Raises the errors of `resolve_namespace`. A pod that shares its node's network is refused, because the fault would
     affect the whole node.
     """
-    return [_place_of_pod(pod) for pod in target_pods] if target_pods else [place_of(selection)]
+    return [_resolve_pod_namespace(pod) for pod in target_pods] if target_pods else [resolve_namespace(selection)]
 
 
-def _place_of_pod(pod: Pod) -> Place:
-    namespace = place_of(Namespace(pid=first_of(pods.processes_of(pod))))
-    uses_host_network = namespace.own
+def _resolve_pod_namespace(pod: Pod) -> NetNamespace:
+    namespace = resolve_namespace(Namespace(pid=oldest_pid(pods.pod_pids(pod))))
+    uses_host_network = namespace.is_own
     with contextlib.suppress(Refused):  # The peer may lack the permission to inspect process 1.
-        uses_host_network = uses_host_network or namespace.inode == place_of(Namespace(pid=1)).inode
+        uses_host_network = uses_host_network or namespace.inode == resolve_namespace(Namespace(pid=1)).inode
     if uses_host_network:
         raise Refused(
             f"the pod {pod} uses the network of its node (hostNetwork): the fault would affect the whole node",
@@ -78,22 +80,22 @@ def _place_of_pod(pod: Pod) -> Place:
     return replace(namespace, pod=str(pod))
 
 
-def interfaces(namespace: Place) -> list[str]:
+def list_interfaces(namespace: NetNamespace) -> list[str]:
     """Return the sorted interface names of a namespace. Raises `Refused` if they cannot be read."""
-    return sorted(indexes(namespace))
+    return sorted(interface_indexes(namespace))
 
 
-def indexes(namespace: Place) -> dict[str, int]:
+def interface_indexes(namespace: NetNamespace) -> dict[str, int]:
     """Return the interface indexes of a namespace by name. Raises `Refused` if they cannot be read."""
     try:
-        return {name: index for index, name in places.inside(namespace, socket.if_nameindex)}
-    except (CommandFailed, PlaceGone) as error:
+        return {name: index for index, name in places.call_in(namespace, socket.if_nameindex)}
+    except (CommandError, NamespaceGoneError) as error:
         raise Refused(f"the network namespace {namespace.path} cannot be inspected: {error}") from None
 
 
-def check_interface(namespace: Place, name: str) -> None:
+def check_interface(namespace: NetNamespace, name: str) -> None:
     """Raise `NotFound` if the namespace has no interface with this name."""
-    available = interfaces(namespace)
+    available = list_interfaces(namespace)
     if name not in available:
         raise NotFound(
             f"there is no network interface {name}; there are: {', '.join(available)}",
@@ -101,14 +103,15 @@ def check_interface(namespace: Place, name: str) -> None:
         )
 
 
-def leads_out(namespace: Place, interface: str) -> bool:
+def is_veth(namespace: NetNamespace, interface: str) -> bool:
     """Return whether an interface is one end of a veth pair, such as those that lead to pods and containers."""
     return any(
-        link.get("linkinfo", {}).get("info_kind") == "veth" for link in _ask(namespace, "-d", "link", "show", interface)
+        link.get("linkinfo", {}).get("info_kind") == "veth"
+        for link in _run_ip(namespace, "-d", "link", "show", interface)
     )
 
 
-def way_out(namespace: Place, hosts: Sequence[Network]) -> list[str]:
+def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list[str]:
     """Return the interfaces on the routes to the hosts.
 
     Without hosts, or with a network that covers all addresses, the default routes are used.
@@ -121,12 +124,12 @@ def way_out(namespace: Place, hosts: Sequence[Network]) -> list[str]:
         routes = [route for host in hosts for route in _routes_to(namespace, host)]
     else:
         routes = [
-            *_ask(namespace, "-4", "route", "show", "default"),
-            *_ask(namespace, "-6", "route", "show", "default"),
+            *_run_ip(namespace, "-4", "route", "show", "default"),
+            *_run_ip(namespace, "-6", "route", "show", "default"),
         ]
     devices = sorted({str(route["dev"]) for route in routes if "dev" in route})
     if not devices:
-        available = ", ".join(interfaces(namespace))
+        available = ", ".join(list_interfaces(namespace))
         raise UsageError(
             "no interface is named, and no route says which one is meant",
             hint=f"name an interface; there are: {available}",
@@ -134,27 +137,31 @@ def way_out(namespace: Place, hosts: Sequence[Network]) -> list[str]:
     return devices
 
 
-def _routes_to(namespace: Place, host: Network) -> list[dict[str, Any]]:
+def _routes_to(namespace: NetNamespace, host: Network) -> list[dict[str, Any]]:
     """Return the route that the kernel would choose for a host, and for a network also the routes to its subnets."""
-    routes = _ask(namespace, f"-{host.version}", "route", "show", "root", str(host)) if host.num_addresses > 1 else []
+    routes = (
+        _run_ip(namespace, f"-{host.version}", "route", "show", "root", str(host)) if host.num_addresses > 1 else []
+    )
     # There may be no route, as for an IPv6 address on a machine without IPv6.
     with contextlib.suppress(Refused):
-        routes += _ask(namespace, "route", "get", str(host[min(1, host.num_addresses - 1)]))
+        routes += _run_ip(namespace, "route", "get", str(host[min(1, host.num_addresses - 1)]))
     return routes
 
 
 def ephemeral_ports() -> tuple[int, int]:
     """Return the first and last source port of outgoing connections."""
-    first, last = _EPHEMERAL.read_text().split()
+    first, last = _EPHEMERAL_RANGE_FILE.read_text().split()
     return int(first), int(last)
 
 
-def target(kind: str, namespace: Place, parameters: NamespaceParameters, hosts: Sequence[str] | None) -> str:
+def target_name(
+    kind: str, namespace: NetNamespace, parameters: NamespaceParameters, hosts: Sequence[str] | None
+) -> str:
     """Return a target's name, made of its namespace, interface, hosts, ports and protocol.
 
     Faults that select different packets get different target names.
     """
-    labels = said_of(namespace)
+    labels = namespace_labels(namespace)
     if parameters.interface:
         labels.append(parameters.interface)
     labels += hosts or ()
@@ -165,21 +172,21 @@ def target(kind: str, namespace: Place, parameters: NamespaceParameters, hosts: 
     return shortened(kind, ",".join(labels) or "all")
 
 
-def interface_target(namespace: Place, interface: str) -> str:
+def interface_target(namespace: NetNamespace, interface: str) -> str:
     """Return the target name `interface:<name>`, with the namespace, if any, before the interface."""
-    return f"interface:{','.join([*said_of(namespace), interface])}"
+    return f"interface:{','.join([*namespace_labels(namespace), interface])}"
 
 
-def said_of(namespace: Place) -> list[str]:
+def namespace_labels(namespace: NetNamespace) -> list[str]:
     """Return the namespace's part of a target name: its pod or inode, or nothing for the peer's own."""
-    if namespace.own:
+    if namespace.is_own:
         return []
     return [f"pod={namespace.pod}" if namespace.pod else f"netns={namespace.inode}"]
 
 
-def _ask(namespace: Place, *arguments: str) -> list[dict[str, Any]]:
+def _run_ip(namespace: NetNamespace, *arguments: str) -> list[dict[str, Any]]:
     try:
         entries = json.loads(places.run(namespace, ["ip", "-j", *arguments]) or "[]")
-    except (CommandFailed, PlaceGone, ValueError) as error:
+    except (CommandError, NamespaceGoneError, ValueError) as error:
         raise Refused(f"the network namespace {namespace.path} cannot be inspected: {error}") from None
     return [entry for entry in entries if isinstance(entry, dict)]

@@ -22,30 +22,34 @@ from typing import Any, Final
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.resources import marks
 from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.plugin_files import problem_of
+from raftchaos.subprocesses.plugin_files import validate_executable
 
-REVERT_TIMEOUT: Final = 1.2
+REVERT_TIMEOUT_SECONDS: Final = 1.2
 """Together with the time to kill leftover processes, this fits into the fault's declared revert time."""
-_END_TIMEOUT: Final = 0.25
-_KILLED_TIMEOUT: Final = 0.2
+_LEFTOVER_KILL_TIMEOUT_SECONDS: Final = 0.25
+_KILL_WAIT_SECONDS: Final = 0.2
 """How long to wait for a killed `revert`. If it is blocked in the kernel, it exits later."""
-_OUTPUT: Final = 4096
-PAIR: Final = ("inject", "revert")
+_MAX_OUTPUT_BYTES: Final = 4096
+EXECUTABLE_NAMES: Final = ("inject", "revert")
 
 
-def names(directory: Path) -> list[str]:
+def list_plugins(directory: Path) -> list[str]:
     """Return the sorted names of the subdirectories that contain both executables."""
     try:
         subdirectories = sorted(entry.name for entry in os.scandir(directory) if entry.is_dir())
     except OSError:
         return []
-    return [name for name in subdirectories if all((directory / name / executable).exists() for executable in PAIR)]
+    return [
+        name
+        for name in subdirectories
+        if all((directory / name / executable).exists() for executable in EXECUTABLE_NAMES)
+    ]
 
 
 def environment(step: Mapping[str, Any], **extra: Any) -> dict[str, str]:
     """Return the environment for an executable. Each extra argument becomes a variable `RAFTCHAOS_<NAME>`."""
     return {
-        **starting.small(),
+        **starting.minimal_environment(),
         "RAFTCHAOS_KEY": str(step["key"]),
         "RAFTCHAOS_TARGET": str(step["target"]),
         "RAFTCHAOS_ARGUMENTS": json.dumps(step["parameters"].get("arguments", {}), sort_keys=True),
@@ -62,19 +66,19 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
         RevertFailed: If the step must be retried.
     """
     path = Path(str(step["folder"])) / "revert"
-    survivors = marks.end_bearers(str(step["token"]), _END_TIMEOUT)
+    survivors = marks.kill_stressor(str(step["token"]), _LEFTOVER_KILL_TIMEOUT_SECONDS)
     if survivors:
         raise RevertFailed(f"processes of the plug-in {step['target']} do not end: {', '.join(map(str, survivors))}")
-    problem = problem_of(path)
+    problem = validate_executable(path)
     if problem:
         raise RevertFailed(f"the plug-in cannot revert its fault: {problem}")
     exit_code, output = _run(path, environment(step))
     if exit_code != 0:
         raise RevertFailed(f"{path} ended with exit code {exit_code}: {(output or 'no output').splitlines()[-1]}")
-    return counts_of(output)
+    return parse_counters(output)
 
 
-def counts_of(output: str) -> dict[str, int]:
+def parse_counters(output: str) -> dict[str, int]:
     """Parse the counters in the last line of `revert`'s output. `touched` defaults to 0."""
     try:
         parsed = json.loads(output.strip().splitlines()[-1])
@@ -102,11 +106,13 @@ def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
             start_new_session=True,
         )
         try:
-            code = process.wait(REVERT_TIMEOUT)
+            code = process.wait(REVERT_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)
             with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(_KILLED_TIMEOUT)
-            raise RevertFailed(f"{path} did not end within {REVERT_TIMEOUT:g} s") from None
+                process.wait(_KILL_WAIT_SECONDS)
+            raise RevertFailed(f"{path} did not end within {REVERT_TIMEOUT_SECONDS:g} s") from None
         size = os.fstat(output.fileno()).st_size
-        return code, os.pread(output.fileno(), _OUTPUT, max(size - _OUTPUT, 0)).decode(errors="replace")
+        return code, os.pread(output.fileno(), _MAX_OUTPUT_BYTES, max(size - _MAX_OUTPUT_BYTES, 0)).decode(
+            errors="replace"
+        )

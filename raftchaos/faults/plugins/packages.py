@@ -14,12 +14,12 @@ from importlib.metadata import EntryPoint, entry_points
 from typing import TYPE_CHECKING, Any, Final
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults import PLUGGED
+from raftchaos.faults import PLUGIN_MODULES
 
 if TYPE_CHECKING:
     from raftchaos.model.parameters import FaultType
 
-GROUP: Final = "raftchaos.faults"
+ENTRY_POINT_GROUP: Final = "raftchaos.faults"
 log = logging.getLogger(__name__)
 
 
@@ -28,9 +28,9 @@ def load() -> dict[str, str]:
     from raftchaos.model.faults import FAULTS
 
     errors: dict[str, str] = {}
-    for entry_point in sorted(entry_points(group=GROUP)):
+    for entry_point in sorted(entry_points(group=ENTRY_POINT_GROUP)):
         try:
-            fault_type = _entry(entry_point)
+            fault_type = _load_fault_type(entry_point)
         except Exception as error:  # noqa: BLE001 - a broken plug-in must not stop the others
             errors[entry_point.name] = f"{type(error).__name__}: {error}"
             log.warning(
@@ -38,21 +38,21 @@ def load() -> dict[str, str]:
             )
         else:
             FAULTS[fault_type.type] = fault_type
-            PLUGGED[fault_type.type] = entry_point.value
+            PLUGIN_MODULES[fault_type.type] = entry_point.value
     FAULTS.data = dict(sorted(FAULTS.data.items()))  # `FAULTS.items()` would build the models of all faults.
     return errors
 
 
-def undo_of(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
+def find_undo_handler(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
     """Return the `undo` function of a plug-in's fault. Raises `RevertFailed` if its package is not installed."""
-    for entry_point in entry_points(group=GROUP, name=fault):
+    for entry_point in entry_points(group=ENTRY_POINT_GROUP, name=fault):
         handler: Callable[[dict[str, Any]], dict[str, int]] = importlib.import_module(entry_point.value).undo
         return handler
     raise RevertFailed(f"no installed package has the fault {fault}, which must be reverted")
 
 
-def _entry(entry_point: EntryPoint) -> FaultType:
-    from raftchaos.faults.needs import NEEDS
+def _load_fault_type(entry_point: EntryPoint) -> FaultType:
+    from raftchaos.faults.needs import REQUIREMENTS
     from raftchaos.model.faults import FAULTS
     from raftchaos.model.parameters import FaultType
 
@@ -61,11 +61,11 @@ def _entry(entry_point: EntryPoint) -> FaultType:
     if not isinstance(fault_type, FaultType) or fault_type.type != entry_point.name:
         raise TypeError(f"found {fault_type!r} as its FAULT, expected a FaultType of the type {entry_point.name}")
     fault_type.parameters.field_names()  # This raises TypeError if a parameter has no description.
-    if fault_type.type in FAULTS and PLUGGED.get(fault_type.type) != entry_point.value:
-        raise ValueError(f"the type {fault_type.type} is taken by {PLUGGED.get(fault_type.type, 'raftchaos')}")
-    unknown_needs = sorted(set(fault_type.needs) - set(NEEDS))
+    if fault_type.type in FAULTS and PLUGIN_MODULES.get(fault_type.type) != entry_point.value:
+        raise ValueError(f"the type {fault_type.type} is taken by {PLUGIN_MODULES.get(fault_type.type, 'raftchaos')}")
+    unknown_needs = sorted(set(fault_type.needs) - set(REQUIREMENTS))
     if unknown_needs:
-        raise ValueError(f"found the needs {', '.join(unknown_needs)}, expected some of {', '.join(NEEDS)}")
+        raise ValueError(f"found the needs {', '.join(unknown_needs)}, expected some of {', '.join(REQUIREMENTS)}")
     expected = ("make", "undo") if fault_type.kind == "continuous" else ("make",)
     missing = [name for name in expected if not hasattr(module, name)]
     if missing:

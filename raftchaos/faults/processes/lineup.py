@@ -9,26 +9,30 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.processes.listening import doors_of
-from raftchaos.faults.processes.proc import Process
+from raftchaos.faults.processes.listening import listeners_by_pid
+from raftchaos.faults.processes.proc import ProcessStatus
 
 
 @dataclass(frozen=True, slots=True)
-class Lineup:
+class ProcessSnapshot:
     """The selected processes and their listening sockets, recorded before a fault."""
 
-    processes: tuple[Process, ...]
-    doors: Mapping[int, frozenset[str]]
+    processes: tuple[ProcessStatus, ...]
+    listeners: Mapping[int, frozenset[str]]
     """The descriptions of each process's listening sockets, by PID."""
 
     @classmethod
-    def of(cls, selected: Iterable[Process]) -> Lineup:
+    def capture(cls, selected: Iterable[ProcessStatus]) -> ProcessSnapshot:
         """Record the current state of the given processes."""
         processes = tuple(selected)
-        return cls(processes, doors_of(processes))
+        return cls(processes, listeners_by_pid(processes))
 
-    def is_away(
-        self, affected_pids: Iterable[int], reselect: Callable[[], Sequence[Process]], *, terminating: bool = False
+    def is_awaiting_replacement(
+        self,
+        affected_pids: Iterable[int],
+        reselect: Callable[[], Sequence[ProcessStatus]],
+        *,
+        terminating: bool = False,
     ) -> bool:
         """Return whether an affected process has stopped serving and has not been replaced yet. Blocks.
 
@@ -39,9 +43,11 @@ class Lineup:
                 too.
         """
         affected = [proc for proc in self.processes if proc.pid in affected_pids]
-        alive = [proc for proc in affected if proc.still_runs()]
-        current_listeners = doors_of(alive)
-        if (terminating and alive) or any(not self.doors[proc.pid] <= current_listeners[proc.pid] for proc in alive):
+        alive = [proc for proc in affected if proc.is_still_running()]
+        current_listeners = listeners_by_pid(alive)
+        if (terminating and alive) or any(
+            not self.listeners[proc.pid] <= current_listeners[proc.pid] for proc in alive
+        ):
             return True  # A process is shutting down.
         ended = [proc for proc in affected if proc not in alive]
         if not ended:
@@ -50,17 +56,17 @@ class Lineup:
             current = reselect()
         except RaftchaosError:  # Nothing matches, or the PID file is being rewritten.
             return True
-        old_identities = {(proc.pid, proc.start) for proc in self.processes}
-        replacements = [proc for proc in current if (proc.pid, proc.start) not in old_identities]
-        if _leaders(replacements) < _leaders(ended):
+        old_identities = {(proc.pid, proc.start_ticks) for proc in self.processes}
+        replacements = [proc for proc in current if (proc.pid, proc.start_ticks) not in old_identities]
+        if _count_roots(replacements) < _count_roots(ended):
             return True
-        needed_listeners = frozenset[str]().union(*(self.doors[proc.pid] for proc in ended))
+        needed_listeners = frozenset[str]().union(*(self.listeners[proc.pid] for proc in ended))
         return bool(needed_listeners) and not needed_listeners <= frozenset[str]().union(
-            *doors_of(replacements).values()
+            *listeners_by_pid(replacements).values()
         )
 
 
-def _leaders(group: Sequence[Process]) -> int:
+def _count_roots(group: Sequence[ProcessStatus]) -> int:
     """Count the processes whose parent is not among them.
 
     Children are ignored because a restarted program may choose a different number of workers.

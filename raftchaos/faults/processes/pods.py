@@ -13,27 +13,27 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import NotFound
-from raftchaos.faults.processes.containers import groups_of
-from raftchaos.faults.processes.proc import first_of
+from raftchaos.faults.processes.containers import read_cgroup_file
+from raftchaos.faults.processes.proc import oldest_pid
 from raftchaos.hints import InspectWith
 from raftchaos.model.resolved import Pod
 
-_UID: Final = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?![0-9a-f])")
+_POD_UID_PATTERN: Final = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?![0-9a-f])")
 """Matches a pod's UID in a cgroup path.
 
 In systemd slice names the kubelet replaces hyphens with underscores. A static pod, such as etcd, has the hash of its
 manifest instead of a UID.
 """
-_OWNER: Final = re.compile(r"/pods/([0-9a-f-]{32,36})/")
+_POD_DIRECTORY_PATTERN: Final = re.compile(r"/pods/([0-9a-f-]{32,36})/")
 
 
-def pod_of(cgroup_text: str) -> str | None:
+def parse_pod_uid(cgroup_text: str) -> str | None:
     """Return the pod UID from the contents of /proc/PID/cgroup, or None if the process is not in a pod."""
-    match = _UID.search(cgroup_text)
+    match = _POD_UID_PATTERN.search(cgroup_text)
     return match[1].replace("_", "-") if match else None
 
 
-def container_of(mounts: str, uid: str) -> str | None:
+def parse_container_name(mounts: str, uid: str) -> str | None:
     """Return the container name from the contents of /proc/PID/mountinfo.
 
     The result is None if the process is in none of the pod's declared containers, as is true of the pause container.
@@ -42,7 +42,7 @@ def container_of(mounts: str, uid: str) -> str | None:
     return match[1] if match else None
 
 
-def processes_of(pod: Pod) -> frozenset[int]:
+def pod_pids(pod: Pod) -> frozenset[int]:
     """Return the PIDs in the pod's selected container. Raises `NotFound` if there are none on this node."""
     all_pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
     pids_in_pod = [pid for pid in all_pids if _pod_of_process(pid) == pod.uid]
@@ -53,18 +53,18 @@ def processes_of(pod: Pod) -> frozenset[int]:
     return pids
 
 
-def is_here(pod: Pod) -> bool:
+def runs_on_this_node(pod: Pod) -> bool:
     """Return whether any process of the pod runs on this node, even if only the pause container."""
     return any(_pod_of_process(int(name)) == pod.uid for name in os.listdir("/proc") if name.isdigit())
 
 
-def volume_of(pod: Pod, path: str) -> str:
+def volume_host_path(pod: Pod, path: str) -> str:
     """Return the node's directory behind the volume that a pod has mounted at `path`.
 
     The directory outlives the pod's processes. Only the root of a volume is accepted, because below it the container
     could place a symbolic link to somewhere else. Raises `NotFound` if there is no such volume.
     """
-    pod_mounts = _mount_table(first_of(processes_of(pod)))
+    pod_mounts = _mount_table(oldest_pid(pod_pids(pod)))
     host_mounts = _mount_table(os.getpid())
     for _, _, device, root, mount_point, *_ in pod_mounts:
         for _, _, host_device, host_root, host_mount_point, *_ in host_mounts:
@@ -78,7 +78,7 @@ def volume_of(pod: Pod, path: str) -> str:
     )
 
 
-def owners_of(path: str) -> frozenset[str]:
+def pods_owning_path(path: str) -> frozenset[str]:
     """Return the UIDs of the pods whose volumes or container file systems contain a directory of the node.
 
     Mounts are compared by device, because a pod's disk is also mounted under other paths.
@@ -89,10 +89,10 @@ def owners_of(path: str) -> frozenset[str]:
         for _, _, device, root, mount_point, *_ in host_mounts
         if os.path.commonpath((path, mount_point)) == mount_point
     )
-    uids = set(_OWNER.findall(f"{path}/"))
+    uids = set(_POD_DIRECTORY_PATTERN.findall(f"{path}/"))
     for _, _, mount_device, root, mount_point, *_ in host_mounts:
         if mount_device == device and os.path.commonpath((path_on_device, root)) == root:
-            uids.update(_OWNER.findall(f"{mount_point}/"))
+            uids.update(_POD_DIRECTORY_PATTERN.findall(f"{mount_point}/"))
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):
         mounts = _mount_table(pid)
         if (uid := _pod_of_process(pid)) and any(fields[2] == device and fields[4] == "/" for fields in mounts):
@@ -101,22 +101,22 @@ def owners_of(path: str) -> frozenset[str]:
 
 
 def _pod_of_process(pid: int) -> str | None:
-    cgroup_text = groups_of(pid)
-    return None if cgroup_text is None else pod_of(cgroup_text)
+    cgroup_text = read_cgroup_file(pid)
+    return None if cgroup_text is None else parse_pod_uid(cgroup_text)
 
 
 def _container_of_process(pid: int, pod_uid: str) -> str | None:
-    mounts = _mounts(pid)
-    return None if mounts is None else container_of(mounts, pod_uid)
+    mounts = _read_mountinfo(pid)
+    return None if mounts is None else parse_container_name(mounts, pod_uid)
 
 
 def _mount_table(pid: int) -> list[list[str]]:
     """Return the fields of each line of /proc/PID/mountinfo. A process that is gone has no mounts."""
-    mounts = _mounts(pid)
+    mounts = _read_mountinfo(pid)
     return [] if mounts is None else [line.split(" ") for line in mounts.splitlines()]
 
 
-def _mounts(pid: int) -> str | None:
+def _read_mountinfo(pid: int) -> str | None:
     with contextlib.suppress(OSError):
         return Path(f"/proc/{pid}/mountinfo").read_text(errors="replace")
     return None

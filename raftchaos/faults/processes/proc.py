@@ -14,115 +14,121 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raftchaos.faults.processes.looking import SharedLook
-from raftchaos.faults.watching import stat_of
+from raftchaos.faults.processes.looking import SharedScan
+from raftchaos.faults.watching import read_stat
 
-_KERNEL_THREAD: Final = 0x0020_0000
+_PF_KTHREAD: Final = 0x0020_0000
 """The flag of a kernel thread in /proc/PID/stat (see linux/sched.h)."""
-_WORDS: Final = 16 * 1024
+_MAX_COMMAND_LINE_BYTES: Final = 16 * 1024
 """Longer command lines are truncated."""
 
 
 @dataclass(frozen=True, slots=True)
-class Process:
+class ProcessStatus:
     """The state of a process at the time when it was read."""
 
     pid: int
-    start: int
+    start_ticks: int
     """The start time in clock ticks since boot. Together with the PID it identifies the process uniquely."""
     state: str
     """The state letter of proc(5), such as T for stopped and Z for zombie."""
     name: str
     """The name that `ps` shows, at most 15 characters."""
-    words: tuple[str, ...] = ()
+    argv: tuple[str, ...] = ()
     """The command line, which is empty for a kernel thread."""
-    kernel: bool = False
+    is_kernel_thread: bool = False
     parent: int = 0
     session: int = 0
     """The PID of the session leader, which may have exited, or 0 if it is outside this PID namespace."""
 
     @property
-    def stopped(self) -> bool:
+    def is_stopped(self) -> bool:
         """Whether the process was stopped by a signal or a tracer."""
         return self.state in "Tt"
 
     @property
-    def gone(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether the process has exited but has not been reaped by its parent."""
         return self.state in "ZX"
 
-    def still_runs(self) -> bool:
+    def is_still_running(self) -> bool:
         """Read /proc again, and return whether this same process is still running."""
-        current = process(self.pid)
-        return current is not None and not current.gone and current.start == self.start
+        current = read_process(self.pid)
+        return current is not None and not current.has_exited and current.start_ticks == self.start_ticks
 
     def __str__(self) -> str:
         return f"{self.pid} ({self.name})"
 
 
-def process(pid: int) -> Process | None:
+def read_process(pid: int) -> ProcessStatus | None:
     """Return the process with this PID, without its command line, or None if there is none."""
-    stat = stat_of(pid)
+    stat = read_stat(pid)
     if stat is None:
         return None
-    is_kernel_thread = bool(stat.flags & _KERNEL_THREAD)
-    return Process(
-        pid, stat.start, stat.state, stat.name, kernel=is_kernel_thread, parent=stat.parent, session=stat.session
+    is_kernel_thread = bool(stat.flags & _PF_KTHREAD)
+    return ProcessStatus(
+        pid,
+        stat.start,
+        stat.state,
+        stat.name,
+        is_kernel_thread=is_kernel_thread,
+        parent=stat.parent,
+        session=stat.session,
     )
 
 
-def first_of(pids: Iterable[int]) -> int:
+def oldest_pid(pids: Iterable[int]) -> int:
     """Return the PID that started first, such as a container's init process, or 0 if all are gone.
 
     This need not be the lowest PID, because PIDs wrap around.
     """
-    existing = [proc for pid in pids if (proc := process(pid)) is not None]
-    return min(existing, key=lambda proc: (proc.start, proc.pid)).pid if existing else 0
+    existing = [proc for pid in pids if (proc := read_process(pid)) is not None]
+    return min(existing, key=lambda proc: (proc.start_ticks, proc.pid)).pid if existing else 0
 
 
-def processes() -> Iterator[Process]:
+def iter_processes() -> Iterator[ProcessStatus]:
     """Yield every running process with its command line, in PID order."""
     for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
         with contextlib.suppress(OSError):
-            proc = process(pid)
-            if proc is not None and not proc.gone:
-                argv = () if proc.kernel else words_of(pid)
-                yield replace(proc, words=argv)
+            proc = read_process(pid)
+            if proc is not None and not proc.has_exited:
+                argv = () if proc.is_kernel_thread else read_command_line(pid)
+                yield replace(proc, argv=argv)
 
 
-def _everybody() -> tuple[dict[int, Process], dict[int, list[int]]]:
+def _scan_process_tree() -> tuple[dict[int, ProcessStatus], dict[int, list[int]]]:
     """Return all processes except kernel threads by PID, and the PIDs of each process's children."""
-    by_pid: dict[int, Process] = {}
+    by_pid: dict[int, ProcessStatus] = {}
     children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):
-        proc = process(int(name)) if name.isdigit() else None
-        if proc is not None and not proc.gone and not proc.kernel:
+        proc = read_process(int(name)) if name.isdigit() else None
+        if proc is not None and not proc.has_exited and not proc.is_kernel_thread:
             by_pid[proc.pid] = proc
             children.setdefault(proc.parent, []).append(proc.pid)
     return by_pid, children
 
 
-_look = SharedLook(_everybody)
+_shared_process_tree = SharedScan(_scan_process_tree)
 
 
-def family(pid: int, start: int, session: int) -> list[Process]:
+def find_offspring(pid: int, start: int, session: int) -> list[ProcessStatus]:
     """Return the descendants of a process, even if it has exited.
 
     Orphans are found by including every process of the same session that started no earlier.
     """
-    by_pid, children = _look()
-    roots = [proc.pid for proc in by_pid.values() if proc.session == session > 0 and proc.start >= start]
-    if pid in by_pid and by_pid[pid].start == start:
+    by_pid, children = _shared_process_tree()
+    roots = [proc.pid for proc in by_pid.values() if proc.session == session > 0 and proc.start_ticks >= start]
+    if pid in by_pid and by_pid[pid].start_ticks == start:
         roots.append(pid)
-    return [by_pid[member_pid] for member_pid in sorted(_below(roots, children) - {pid})]
+    return [by_pid[member_pid] for member_pid in sorted(_collect_subtrees(roots, children) - {pid})]
 
 
 def with_descendants(pids: Iterable[int]) -> set[int]:
     """Return the given PIDs together with those of all their descendants."""
-    return _below(pids, _look()[1])
+    return _collect_subtrees(pids, _shared_process_tree()[1])
 
 
-def _below(pids: Iterable[int], children: Mapping[int, list[int]]) -> set[int]:
+def _collect_subtrees(pids: Iterable[int], children: Mapping[int, list[int]]) -> set[int]:
     pending = list(pids)
     visited = set[int]()
     while pending:
@@ -133,26 +139,26 @@ def _below(pids: Iterable[int], children: Mapping[int, list[int]]) -> set[int]:
     return visited
 
 
-def words_of(pid: int) -> tuple[str, ...]:
+def read_command_line(pid: int) -> tuple[str, ...]:
     """Return the command line of a process, which is empty if the process is gone or has none."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/cmdline", "rb") as file:
-        text = file.read(_WORDS).decode(errors="replace").rstrip("\0")
+        text = file.read(_MAX_COMMAND_LINE_BYTES).decode(errors="replace").rstrip("\0")
         return tuple(text.split("\0")) if text else ()
     return ()
 
 
-class Handle:
+class ProcessHandle:
     """A context manager that holds a pidfd, so that signals reach this process or none at all."""
 
     def __init__(self, pid: int, start: int) -> None:
         """Open the handle. If the PID now has a different start time, the process counts as gone."""
         self.pid = pid
-        self._start = start
+        self._start_ticks = start
         self._fd = -1
         with contextlib.suppress(ProcessLookupError):
             self._fd = os.pidfd_open(pid)
 
-    def __enter__(self) -> Handle:
+    def __enter__(self) -> ProcessHandle:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -165,7 +171,7 @@ class Handle:
         """The pidfd, which becomes readable when the process ends, or -1 if the process was already gone."""
         return self._fd
 
-    def ended(self) -> bool:
+    def has_ended(self) -> bool:
         """Return whether the process has ended and released its memory and files."""
         if self._fd < 0:
             return True
@@ -173,14 +179,14 @@ class Handle:
         poll.register(self._fd, select.POLLIN)
         return bool(poll.poll(0))
 
-    def look(self) -> Process | None:
+    def read_info(self) -> ProcessStatus | None:
         """Return the current state of the process, or None if it is gone."""
-        current = process(self.pid) if self._fd >= 0 else None
-        return None if current is None or current.gone or current.start != self._start else current
+        current = read_process(self.pid) if self._fd >= 0 else None
+        return None if current is None or current.has_exited or current.start_ticks != self._start_ticks else current
 
-    def send(self, signal_number: int) -> bool:
+    def send_signal(self, signal_number: int) -> bool:
         """Send a signal, and return False if the process is gone. Raises `PermissionError`."""
-        if self.look() is None:
+        if self.read_info() is None:
             return False
         try:
             signal.pidfd_send_signal(self._fd, signal_number)

@@ -8,16 +8,16 @@ import time
 from pathlib import Path
 from typing import Final
 
-from raftchaos.faults.processes.proc import Handle
+from raftchaos.faults.processes.proc import ProcessHandle
 
-_TAKEN_WITHIN: Final = 0.3
+_DELIVERY_TIMEOUT_SECONDS: Final = 0.3
 """The time within which a process receives a signal, unless it is stopped or blocked in the kernel."""
-_LOOK: Final = 0.01
-_NO_ACTION: Final = (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH)
+_POLL_INTERVAL_SECONDS: Final = 0.01
+_IGNORED_BY_DEFAULT: Final = (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH)
 """The signals that have no effect without a handler (see signal(7))."""
 
 
-def ignored(status: str, signal_number: int) -> bool:
+def is_signal_ignored(status: str, signal_number: int) -> bool:
     """Return whether the kernel discards a signal, given the contents of /proc/PID/status.
 
     It does so if the process ignores the signal, or has no handler for a signal without a default action. For a
@@ -31,29 +31,29 @@ def ignored(status: str, signal_number: int) -> bool:
     if signal_number == signal.SIGKILL or is_in_mask("SigBlk") or is_in_mask("SigCgt"):
         return False
     is_init = fields.get("NSpid", "").split()[-1:] == ["1"]
-    return is_in_mask("SigIgn") or is_init or signal_number in _NO_ACTION
+    return is_in_mask("SigIgn") or is_init or signal_number in _IGNORED_BY_DEFAULT
 
 
-async def send(handle: Handle, signal_number: int) -> bool | None:
+async def send_and_confirm(handle: ProcessHandle, signal_number: int) -> bool | None:
     """Send a signal and wait for its delivery. Raises `PermissionError`.
 
     Returns:
         True if it was delivered, False if the process ignores or blocks it, and None if the process is gone.
     """
-    status = _status(handle.pid)
-    if not handle.send(signal_number):
+    status = _read_status(handle.pid)
+    if not handle.send_signal(signal_number):
         return None
-    if status is not None and ignored(status, signal_number):
+    if status is not None and is_signal_ignored(status, signal_number):
         return False
-    deadline = time.monotonic() + _TAKEN_WITHIN
-    while handle.look() is not None and _waits(_status(handle.pid), signal_number):
+    deadline = time.monotonic() + _DELIVERY_TIMEOUT_SECONDS
+    while handle.read_info() is not None and _is_signal_pending(_read_status(handle.pid), signal_number):
         if time.monotonic() > deadline:
             return False
-        await asyncio.sleep(_LOOK)
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
     return True
 
 
-def _waits(status: str | None, signal_number: int) -> bool:
+def _is_signal_pending(status: str | None, signal_number: int) -> bool:
     if status is None:
         return False
     # The process is exiting, and the signal may stay pending until its memory is released.
@@ -63,7 +63,7 @@ def _waits(status: str | None, signal_number: int) -> bool:
     return any(int(mask, 16) >> (signal_number - 1) & 1 for mask in pending)
 
 
-def _status(pid: int) -> str | None:
+def _read_status(pid: int) -> str | None:
     try:
         return Path(f"/proc/{pid}/status").read_text(errors="replace")
     except OSError:

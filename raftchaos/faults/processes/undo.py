@@ -9,7 +9,7 @@ import signal
 from typing import Any
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults.processes.proc import Handle
+from raftchaos.faults.processes.proc import ProcessHandle
 
 
 def resume(step: dict[str, Any]) -> dict[str, int]:
@@ -17,12 +17,12 @@ def resume(step: dict[str, Any]) -> dict[str, int]:
 
     SIGCONT is sent even to a running process, because one that waits for a disk may not have received its SIGSTOP yet.
     """
-    with Handle(int(step["pid"]), int(step["start"])) as handle:
-        proc = handle.look()
+    with ProcessHandle(int(step["pid"]), int(step["start"])) as handle:
+        proc = handle.read_info()
         if proc is None:
             return {}
         try:
-            handle.send(signal.SIGCONT)
+            handle.send_signal(signal.SIGCONT)
         except PermissionError:
             raise RevertFailed(f"process {proc} may not be continued: it lacks the capability CAP_KILL") from None
-    return {"signalled": 1, "touched": 1} if proc.stopped else {}
+    return {"signalled": 1, "touched": 1} if proc.is_stopped else {}

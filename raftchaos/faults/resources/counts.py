@@ -13,47 +13,51 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-_SIZE: Final = 512
+_FILE_SIZE_BYTES: Final = 512
 """The file has this size from the first write on, so later writes succeed even on a full disk."""
-_NAME: Final = "counts"
+_FILE_NAME: Final = "counts"
 _READ_ATTEMPTS: Final = 3
 """A read is retried because it may overlap with a write."""
 
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class StressorProgress:
     """The state and counters of a stressor at one moment."""
 
-    on: bool = False
-    problem: str = ""
+    is_running: bool = False
+    error: str = ""
     """The reason why the stressor failed, or an empty string."""
     effect: Mapping[str, int] = field(default_factory=dict)
 
 
-class CountsFile:
+class ProgressWriter:
     """The writer of a progress file. Each update is a single `pwrite` of a fixed size."""
 
     def __init__(self, folder: Path) -> None:
-        self._fd = os.open(folder / _NAME, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._fd = os.open(folder / _FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
-    def write(self, progress: Counts) -> None:
+    def write(self, progress: StressorProgress) -> None:
         """Replace the file's contents."""
         text = json.dumps(
-            {"on": progress.on, "problem": progress.problem[: _SIZE // 2], "effect": dict(progress.effect)}
+            {
+                "on": progress.is_running,
+                "problem": progress.error[: _FILE_SIZE_BYTES // 2],
+                "effect": dict(progress.effect),
+            }
         )
         with contextlib.suppress(OSError):  # On failure the previous contents remain.
-            os.pwrite(self._fd, text.encode().ljust(_SIZE), 0)
+            os.pwrite(self._fd, text.encode().ljust(_FILE_SIZE_BYTES), 0)
 
     def close(self) -> None:
         """Close the file."""
         os.close(self._fd)
 
 
-def read(folder: Path) -> Counts:
+def read_progress(folder: Path) -> StressorProgress:
     """Return the latest progress, or an empty one if nothing has been written."""
     for _ in range(_READ_ATTEMPTS):
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
-            document = json.loads((folder / _NAME).read_bytes())
+            document = json.loads((folder / _FILE_NAME).read_bytes())
             effect = {str(name): int(count) for name, count in document["effect"].items()}
-            return Counts(bool(document["on"]), str(document["problem"]), effect)
-    return Counts()
+            return StressorProgress(bool(document["on"]), str(document["problem"]), effect)
+    return StressorProgress()

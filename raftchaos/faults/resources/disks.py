@@ -15,11 +15,11 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.faults.resources import host_memory
-from raftchaos.faults.watching import stat_of
+from raftchaos.faults.watching import read_stat
 
-_MEMORY: Final = ("tmpfs", "ramfs", "devtmpfs")
-_LOOKS: Final = 3
-_SECTOR: Final = 512  # The unit of `st_blocks`.
+_IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
+_USAGE_COMPARISONS: Final = 3
+_STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,15 +30,15 @@ class FileSystem:
     """The kernel's name for the file system type, or an empty string if it is unknown."""
     source: str
     """The device, or the name that the file system reports instead."""
-    place: str
+    mount_point: str
     in_memory: bool
     """Whether files occupy memory, which is charged to the machine and to the writer's cgroup."""
 
     def __str__(self) -> str:
-        return f"{self.source} ({self.kind}, mounted on {self.place})"
+        return f"{self.source} ({self.kind}, mounted on {self.mount_point})"
 
 
-def below(path: str) -> FileSystem:
+def filesystem_of(path: str) -> FileSystem:
     """Return the file system that contains a path. Raises `OSError` if the path does not exist."""
     fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
@@ -51,14 +51,14 @@ def below(path: str) -> FileSystem:
             mount_fields, _, filesystem_fields = line.partition(" - ")
             kind, source, options = filesystem_fields.split(" ")[:3]
             upper_dirs = [option.partition("=")[2] for option in options.split(",") if option.startswith("upperdir=")]
-            in_memory = kind in _MEMORY or any(
-                os.path.exists(upper_dir) and below(upper_dir).in_memory for upper_dir in upper_dirs
+            in_memory = kind in _IN_MEMORY_TYPES or any(
+                os.path.exists(upper_dir) and filesystem_of(upper_dir).in_memory for upper_dir in upper_dirs
             )
-            return FileSystem(kind, source, _plain(mount_fields.split(" ")[4]), in_memory)
+            return FileSystem(kind, source, _unescape_mount_path(mount_fields.split(" ")[4]), in_memory)
     return FileSystem("", "an unknown file system", path, False)
 
 
-def free(path: str) -> int:
+def free_bytes(path: str) -> int:
     """Return the bytes that a non-root user can still write. Raises `OSError`.
 
     For an in-memory file system, the result is capped by the memory headroom. For one in a sparse image file, it is
@@ -66,95 +66,95 @@ def free(path: str) -> int:
     """
     status = os.statvfs(path)
     available = status.f_bavail * status.f_frsize
-    if below(path).in_memory:
-        return min(available, max(host_memory.room(), 0))
-    image = _growing_image(path)
-    return min(available, max(free(image) - 2 * limits.DISK_FREE, 0)) if image else available
+    if filesystem_of(path).in_memory:
+        return min(available, max(host_memory.memory_headroom(), 0))
+    image = _sparse_backing_file(path)
+    return min(available, max(free_bytes(image) - 2 * limits.MIN_FREE_DISK_BYTES, 0)) if image else available
 
 
-def _growing_image(path: str) -> str | None:
+def _sparse_backing_file(path: str) -> str | None:
     """Return the sparse image file behind a path's loop device, or None if there is none."""
     device = os.stat(path).st_dev
     with contextlib.suppress(OSError):  # The device is not a loop device, or its file is not visible here.
         image = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file").read_text().strip()
         status = os.stat(image)
-        return image if status.st_blocks * _SECTOR < status.st_size else None
+        return image if status.st_blocks * _STAT_BLOCK_BYTES < status.st_size else None
     return None
 
 
-def size(path: str) -> int:
+def usable_bytes(path: str) -> int:
     """Return the used bytes plus those available to non-root users, as `df` does. Raises `OSError`."""
     status = os.statvfs(path)
     return (status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize
 
 
-def takes_files(path: str) -> bool:
+def has_free_inode(path: str) -> bool:
     """Return whether there is an inode left for a new file. Raises `OSError`."""
     status = os.statvfs(path)
     return not status.f_files or status.f_favail > 0
 
 
-def same_room(path: str, other_path: str) -> bool:
+def shares_free_space(path: str, other_path: str) -> bool:
     """Return whether two paths draw on the same free space. Raises `OSError`.
 
     This includes btrfs subvolumes, and a container's overlay on top of the other path's disk.
     """
     if os.stat(path).st_dev == os.stat(other_path).st_dev:
         return True
-    first = below(path)
-    second = below(other_path)
+    first = filesystem_of(path)
+    second = filesystem_of(other_path)
     if first.kind == second.kind == "btrfs":
         return first.source == second.source
     if "overlay" not in (first.kind, second.kind):
         return False
     # Compare several times, because other processes may write between the two readings.
-    return any(_room(path) == _room(other_path) for _ in range(_LOOKS))
+    return any(_usage_fingerprint(path) == _usage_fingerprint(other_path) for _ in range(_USAGE_COMPARISONS))
 
 
-def _room(path: str) -> tuple[int, ...]:
+def _usage_fingerprint(path: str) -> tuple[int, ...]:
     status = os.statvfs(path)
     return status.f_blocks, status.f_bfree, status.f_files, status.f_ffree
 
 
-def hidden(path: str) -> str | None:
+def find_hidden_mount(path: str) -> str | None:
     """Return a host mount point above `path` that is missing in this peer's mount namespace, or None.
 
     The host's mounts are those of init, or else of the oldest readable ancestor of this process. In a container, which
     has a different root, there is nothing to compare.
     """
-    own_mounts = _mounts("self")
-    for pid in _started_us():
+    own_mounts = _read_mounts("self")
+    for pid in _ancestor_pids():
         with contextlib.suppress(OSError):
-            host_mounts = _mounts(str(pid))
+            host_mounts = _read_mounts(str(pid))
             if own_mounts.get("/") is None or own_mounts["/"] != host_mounts.get("/"):
                 return None
-            host_mount_point = _nearest(host_mounts, path)
-            own_mount_point = _nearest(own_mounts, path)
+            host_mount_point = _deepest_mount_point(host_mounts, path)
+            own_mount_point = _deepest_mount_point(own_mounts, path)
             return host_mount_point if len(host_mount_point) > len(own_mount_point) else None
     return None
 
 
-def _mounts(pid: str) -> dict[str, tuple[str, str]]:
+def _read_mounts(pid: str) -> dict[str, tuple[str, str]]:
     """Return the device and root directory of each mount point that a process sees. Raises `OSError`.
 
     Any user may read a process's mountinfo, whereas /proc/1/root is closed to most.
     """
     lines = (line.split(" ") for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines())
-    return {_plain(fields[4]): (fields[2], fields[3]) for fields in lines}
+    return {_unescape_mount_path(fields[4]): (fields[2], fields[3]) for fields in lines}
 
 
-def _nearest(mounts: Iterable[str], path: str) -> str:
+def _deepest_mount_point(mounts: Iterable[str], path: str) -> str:
     """Return the deepest mount point that contains a path."""
     return max((mount_point for mount_point in mounts if Path(path).is_relative_to(mount_point)), key=len, default="")
 
 
-def _plain(path: str) -> str:
+def _unescape_mount_path(path: str) -> str:
     return path.replace("\\040", " ")
 
 
-def _started_us() -> list[int]:
+def _ancestor_pids() -> list[int]:
     """Return the ancestors of this process, starting with the oldest."""
     lineage = [os.getpid()]
-    while lineage[0] and (status := stat_of(lineage[0])) is not None:
+    while lineage[0] and (status := read_stat(lineage[0])) is not None:
         lineage.insert(0, status.parent)
     return lineage[1:]

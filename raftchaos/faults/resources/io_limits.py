@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-WORDS: Final = ("rbps", "wbps", "riops", "wiops")
-NO_LIMIT: Final = "max"
-_COUNTED: Final = dict(zip(WORDS, ("rbytes", "wbytes", "rios", "wios"), strict=True))
-_SLICE: Final = 0.02  # It is five times as long for spinning disks.
+IO_LIMIT_KEYS: Final = ("rbps", "wbps", "riops", "wiops")
+NO_IO_LIMIT: Final = "max"
+_STAT_KEY_BY_LIMIT: Final = dict(zip(IO_LIMIT_KEYS, ("rbytes", "wbytes", "rios", "wios"), strict=True))
+_THROTTLE_SLICE_SECONDS: Final = 0.02  # It is five times as long for spinning disks.
 
 
-def device_of(path: str) -> str:
+def disk_device(path: str) -> str:
     """Return `MAJOR:MINOR` of the whole disk that holds a path, since a partition cannot be limited.
 
     Raises:
@@ -24,7 +24,7 @@ def device_of(path: str) -> str:
     major = os.major(number)
     minor = os.minor(number)
     if major == 0:
-        major, minor = _source_of(f"{major}:{minor}")
+        major, minor = _backing_device(f"{major}:{minor}")
     block = Path(f"/sys/dev/block/{major}:{minor}")
     if not block.exists():
         raise ValueError("it is not backed by a disk")
@@ -33,40 +33,40 @@ def device_of(path: str) -> str:
     return f"{major}:{minor}"
 
 
-def read(cgroup: Path, device: str) -> dict[str, str]:
+def read_io_limits(cgroup: Path, device: str) -> dict[str, str]:
     """Return a cgroup's limits for a disk, with "max" for those that are unset. Raises `OSError`."""
-    entry = _line(cgroup / "io.max", device)
-    return {key: entry.get(key, NO_LIMIT) for key in WORDS}
+    entry = _read_device_entry(cgroup / "io.max", device)
+    return {key: entry.get(key, NO_IO_LIMIT) for key in IO_LIMIT_KEYS}
 
 
-def write(cgroup: Path, device: str, limits: Mapping[str, str | int]) -> None:
+def write_io_limits(cgroup: Path, device: str, limits: Mapping[str, str | int]) -> None:
     """Set the given limits and leave the others unchanged. Raises `OSError`."""
     with open(cgroup / "io.max", "w") as file:
         file.write(" ".join((device, *(f"{key}={value}" for key, value in limits.items()))))
 
 
-def stat(cgroup: Path, device: str) -> dict[str, int]:
+def read_io_stat(cgroup: Path, device: str) -> dict[str, int]:
     """Return a cgroup's `rbytes`, `wbytes`, `rios` and `wios` counters for a disk. Raises `OSError`."""
-    entry = _line(cgroup / "io.stat", device)
+    entry = _read_device_entry(cgroup / "io.stat", device)
     return {key: int(entry.get(key, 0)) for key in ("rbytes", "wbytes", "rios", "wios")}
 
 
-def passed(cgroup: Path, device: str, before: Mapping[str, int]) -> dict[str, int]:
+def io_since(cgroup: Path, device: str, before: Mapping[str, int]) -> dict[str, int]:
     """Return the bytes read and written since the counters were at `before`. Raises `OSError`."""
-    current = stat(cgroup, device)
+    current = read_io_stat(cgroup, device)
     delta = {key: max(current[key] - int(before.get(key, 0)), 0) for key in ("rbytes", "wbytes")}
     return {"read_bytes": delta["rbytes"], "written_bytes": delta["wbytes"]}
 
 
-def held(limits: Mapping[str, int], delta: Mapping[str, int]) -> bool:
+def may_have_throttled(limits: Mapping[str, int], delta: Mapping[str, int]) -> bool:
     """Return whether the limits may have slowed down I/O that was counted over half a second or more.
 
     The kernel throttles in time slices, and does not delay I/O that fits into a single slice.
     """
-    return any(delta[_COUNTED[key]] > limit * _SLICE for key, limit in limits.items())
+    return any(delta[_STAT_KEY_BY_LIMIT[key]] > limit * _THROTTLE_SLICE_SECONDS for key, limit in limits.items())
 
 
-def _line(path: Path, device: str) -> dict[str, str]:
+def _read_device_entry(path: Path, device: str) -> dict[str, str]:
     for line in path.read_text().splitlines():
         name, *pairs = line.split()
         if name == device:
@@ -74,7 +74,7 @@ def _line(path: Path, device: str) -> dict[str, str]:
     return {}
 
 
-def _source_of(number: str) -> tuple[int, int]:
+def _backing_device(number: str) -> tuple[int, int]:
     """Return the device behind a file system with an anonymous device number (btrfs). Raises `ValueError`."""
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         fields = line.split(" ")

@@ -15,15 +15,15 @@ import time
 from pathlib import Path
 from typing import Final
 
-from raftchaos.faults.processes.looking import SharedLook
-from raftchaos.faults.processes.proc import Handle, process
+from raftchaos.faults.processes.looking import SharedScan
+from raftchaos.faults.processes.proc import ProcessHandle, read_process
 
-MARK: Final = "RAFTCHAOS_LOAD"
+TOKEN_VARIABLE: Final = "RAFTCHAOS_LOAD"
 """The environment variable that holds the token of the stressor to which a process belongs."""
-_LOOK: Final = 0.01
+_POLL_INTERVAL_SECONDS: Final = 0.01
 
 
-def token_of(owner: str, key: str, target: str) -> str:
+def make_token(owner: str, key: str, target: str) -> str:
     """Return the token that identifies an injection in environments, file names and cgroup names.
 
     `owner` identifies the peer. It is included because clients may choose task IDs, so two clusters may use the same
@@ -32,35 +32,35 @@ def token_of(owner: str, key: str, target: str) -> str:
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 
 
-def token_in(pid: int) -> str | None:
+def read_token(pid: int) -> str | None:
     """Return a process's stressor token, or None if it has none or has exited."""
     try:
         environment = Path(f"/proc/{pid}/environ").read_bytes()
     except OSError:
         return None
-    prefix = f"{MARK}=".encode()
+    prefix = f"{TOKEN_VARIABLE}=".encode()
     assignment = next((entry for entry in environment.split(b"\0") if entry.startswith(prefix)), prefix)
     return assignment.removeprefix(prefix).decode(errors="replace") or None
 
 
-def _all_loads() -> dict[str, list[int]]:
+def _scan_tokens() -> dict[str, list[int]]:
     pids_by_token: dict[str, list[int]] = {}
     for name in os.listdir("/proc"):
-        if name.isdigit() and (token := token_in(int(name))):
+        if name.isdigit() and (token := read_token(int(name))):
             pids_by_token.setdefault(token, []).append(int(name))
     return pids_by_token
 
 
-loads: Final = SharedLook(_all_loads)
+scan_stressors: Final = SharedScan(_scan_tokens)
 """Returns the PIDs of all stressors on this machine, by token."""
 
 
-def bearers(token: str) -> list[int]:
+def stressor_pids(token: str) -> list[int]:
     """Return the PIDs of the stressor with this token."""
-    return loads().get(token, [])
+    return scan_stressors().get(token, [])
 
 
-def end_bearers(token: str, timeout: float) -> list[int]:
+def kill_stressor(token: str, timeout: float) -> list[int]:
     """Kill all processes of a stressor, including any that they start in the meantime.
 
     A process counts as ended only when its memory and files have been released.
@@ -70,28 +70,28 @@ def end_bearers(token: str, timeout: float) -> list[int]:
     """
     deadline = time.monotonic() + timeout
     with contextlib.ExitStack() as stack:
-        dying: dict[int, Handle] = {}
+        dying: dict[int, ProcessHandle] = {}
         while True:
-            for pid in bearers(token):
-                proc = process(pid)
+            for pid in stressor_pids(token):
+                proc = read_process(pid)
                 if pid not in dying and proc is not None:
-                    handle = stack.enter_context(Handle(pid, proc.start))
-                    if token_in(pid) == token:  # Check again, now that the handle rules out PID reuse.
-                        handle.send(signal.SIGKILL)
+                    handle = stack.enter_context(ProcessHandle(pid, proc.start_ticks))
+                    if read_token(pid) == token:  # Check again, now that the handle rules out PID reuse.
+                        handle.send_signal(signal.SIGKILL)
                         dying[pid] = handle
-            survivors = [pid for pid, handle in dying.items() if not handle.ended()]
-            if not survivors and not bearers(token):
+            survivors = [pid for pid, handle in dying.items() if not handle.has_ended()]
+            if not survivors and not stressor_pids(token):
                 return []
             if time.monotonic() > deadline:
-                return survivors or bearers(token)  # New processes may start faster than they are killed.
-            _wait_for_one([dying[pid].fd for pid in survivors])
+                return survivors or stressor_pids(token)  # New processes may start faster than they are killed.
+            _wait_for_any_exit([dying[pid].fd for pid in survivors])
 
 
-def _wait_for_one(pidfds: list[int]) -> None:
+def _wait_for_any_exit(pidfds: list[int]) -> None:
     if not pidfds:
-        time.sleep(_LOOK)
+        time.sleep(_POLL_INTERVAL_SECONDS)
         return
     poll = select.poll()
     for fd in pidfds:
         poll.register(fd, select.POLLIN)
-    poll.poll(_LOOK * 1000)
+    poll.poll(_POLL_INTERVAL_SECONDS * 1000)

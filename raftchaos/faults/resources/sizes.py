@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def words(size: int) -> str:
+def format_bytes(size: int) -> str:
     """Return a byte count with a binary unit, such as `1.5 GiB`."""
     number = float(size)
     unit = "bytes"

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from raftchaos.faults.watching import stat_of
+from raftchaos.faults.watching import read_stat
 
-_TICK: Final = os.sysconf("SC_CLK_TCK")
+_TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
 
 
 def descendants(pid: int) -> Iterator[int]:
@@ -24,25 +24,25 @@ def descendants(pid: int) -> Iterator[int]:
                     yield from descendants(int(child))
 
 
-def cpu_ms() -> int:
+def descendants_cpu_ms() -> int:
     """Return the CPU time of all descendants of this process, in milliseconds."""
     exited_usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    ticks = sum(_ticks(pid) for pid in descendants(os.getpid()))
-    return int((exited_usage.ru_utime + exited_usage.ru_stime) * 1000) + ticks * 1000 // _TICK
+    ticks = sum(_cpu_ticks(pid) for pid in descendants(os.getpid()))
+    return int((exited_usage.ru_utime + exited_usage.ru_stime) * 1000) + ticks * 1000 // _TICKS_PER_SECOND
 
 
-def disk_bytes() -> tuple[int, int]:
+def total_disk_bytes() -> tuple[int, int]:
     """Return the bytes that this process and its descendants have read from and written to disks."""
-    per_process = [_io(pid) for pid in ("self", *map(str, descendants(os.getpid())))]
+    per_process = [_read_disk_bytes(pid) for pid in ("self", *map(str, descendants(os.getpid())))]
     return sum(read for read, _ in per_process), sum(written for _, written in per_process)
 
 
-def _ticks(pid: int) -> int:
-    stat = stat_of(pid)
+def _cpu_ticks(pid: int) -> int:
+    stat = read_stat(pid)
     return 0 if stat is None else stat.ticks
 
 
-def _io(pid: str) -> tuple[int, int]:
+def _read_disk_bytes(pid: str) -> tuple[int, int]:
     with contextlib.suppress(OSError):
         lines = (line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
         counters = {fields[0]: int(fields[1]) for fields in lines}

@@ -15,37 +15,37 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults.processes.proc import Handle, family
+from raftchaos.faults.processes.proc import ProcessHandle, find_offspring
 from raftchaos.faults.resources import counts, groups, io_limits, marks
 
-_ENDS_WITHIN: Final = 1.0
+_KILL_TIMEOUT_SECONDS: Final = 1.0
 """The time for a killed process to release its memory. After that, the step fails and is retried."""
-_FAMILY_PASSES: Final = 20
+_MAX_DESCENDANT_PASSES: Final = 20
 """The limit on scans for descendants. Each scan finds those that were forked during the previous one."""
 
 
-def end(step: dict[str, Any]) -> dict[str, int]:
+def stop_stressor(step: dict[str, Any]) -> dict[str, int]:
     """Stop a stressor and return its final counters.
 
     This kills the processes that have the step's `token` or are in its `cgroup`, and removes its `files` and `folder`.
     """
-    survivors = marks.end_bearers(str(step["token"]), _ENDS_WITHIN)
-    groups.kill(str(step["cgroup"]))  # The cgroup may contain processes without the token.
+    survivors = marks.kill_stressor(str(step["token"]), _KILL_TIMEOUT_SECONDS)
+    groups.kill_cgroup(str(step["cgroup"]))  # The cgroup may contain processes without the token.
     if survivors:
         raise RevertFailed(f"the processes {', '.join(map(str, survivors))} of a load do not end")
     folder = Path(str(step["folder"]))
-    effect = dict(counts.read(folder).effect)
+    effect = dict(counts.read_progress(folder).effect)
     try:
         for path in step["files"]:
-            _remove(str(path))
-        groups.remove(str(step["cgroup"]))
-        _remove(str(folder))
+            _remove_path(str(path))
+        groups.remove_cgroup(str(step["cgroup"]))
+        _remove_path(str(folder))
     except OSError as error:
         raise RevertFailed(f"the files of a load cannot be removed: {error}") from None
     return effect
 
 
-def restore_io(step: dict[str, Any]) -> dict[str, int]:
+def restore_io_limits(step: dict[str, Any]) -> dict[str, int]:
     """Restore a cgroup's I/O limits, and return the bytes that it read and wrote during the fault.
 
     The step holds the cgroup's directory (`group`), the disk (`device`), the original limits (`before`) and the initial
@@ -54,8 +54,8 @@ def restore_io(step: dict[str, Any]) -> dict[str, int]:
     cgroup = Path(str(step["group"]))
     device = str(step["device"])
     try:
-        effect = io_limits.passed(cgroup, device, dict(step["passed"]))
-        io_limits.write(cgroup, device, dict(step["before"]))
+        effect = io_limits.io_since(cgroup, device, dict(step["passed"]))
+        io_limits.write_io_limits(cgroup, device, dict(step["before"]))
     except FileNotFoundError:
         return {}
     except OSError as error:
@@ -65,7 +65,7 @@ def restore_io(step: dict[str, Any]) -> dict[str, int]:
     return effect
 
 
-def note_lowered(step: dict[str, Any], soft: int) -> None:
+def record_lowered_limit(step: dict[str, Any], soft: int) -> None:
     """Append the soft limit that a process is about to get to the step's `lowered` file. Raises `OSError`.
 
     The undo step uses the file to recognize children that have inherited the limit.
@@ -81,7 +81,7 @@ def append_private(path: Path, text: str) -> None:
         file.write(text)
 
 
-def restore_files(step: dict[str, Any]) -> dict[str, int]:
+def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
     """Restore the soft limit on open files of a process and of the descendants that inherited the lowered one.
 
     The step identifies the process by `pid`, `start` and `session`, and holds the original limit in `soft`. A limit
@@ -92,32 +92,32 @@ def restore_files(step: dict[str, Any]) -> dict[str, int]:
     soft = int(step["soft"])
     was_exhausted = False
     with contextlib.suppress(OSError):  # The process is gone.
-        was_exhausted = is_full(pid, resource.prlimit(pid, resource.RLIMIT_NOFILE)[0])
-    was_limited = _raise_files(pid, start, soft, range(soft))
+        was_exhausted = has_no_free_descriptor(pid, resource.prlimit(pid, resource.RLIMIT_NOFILE)[0])
+    was_limited = _raise_file_limit(pid, start, soft, range(soft))
     path = Path(str(step["lowered"]))
     if path.exists():
         lowered = {int(word) for word in path.read_text().split()}
-        if not any(_family_is_free(step, soft, lowered) for _ in range(_FAMILY_PASSES)):
+        if not any(_restore_descendants(step, soft, lowered) for _ in range(_MAX_DESCENDANT_PASSES)):
             raise RevertFailed(f"child processes of {pid} keep inheriting its lowered open-file limit")
         path.unlink(missing_ok=True)
     return {"limited": 1, "touched": int(was_exhausted)} if was_limited else {}
 
 
-def is_full(pid: int, limit: int) -> bool:
+def has_no_free_descriptor(pid: int, limit: int) -> bool:
     """Return whether a process uses every descriptor number below `limit`. Raises `OSError`."""
     return {int(name) for name in os.listdir(f"/proc/{pid}/fd")}.issuperset(range(limit))
 
 
-def _family_is_free(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
+def _restore_descendants(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
     """Raise the lowered limits of a process's descendants, and return True if none needed it."""
-    descendants = family(int(step["pid"]), int(step["start"]), int(step["session"]))
-    return not [proc for proc in descendants if _raise_files(proc.pid, proc.start, soft, lowered)]
+    descendants = find_offspring(int(step["pid"]), int(step["start"]), int(step["session"]))
+    return not [proc for proc in descendants if _raise_file_limit(proc.pid, proc.start_ticks, soft, lowered)]
 
 
-def _raise_files(pid: int, start: int, soft: int, lowered: Container[int]) -> bool:
+def _raise_file_limit(pid: int, start: int, soft: int, lowered: Container[int]) -> bool:
     """Raise a process's soft limit to `soft` if it is one of the `lowered` values, and return whether it was."""
-    with Handle(pid, start) as handle:
-        if handle.look() is None:
+    with ProcessHandle(pid, start) as handle:
+        if handle.read_info() is None:
             return False
         try:
             current, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
@@ -132,7 +132,7 @@ def _raise_files(pid: int, start: int, soft: int, lowered: Container[int]) -> bo
     return True
 
 
-def _remove(path: str) -> None:
+def _remove_path(path: str) -> None:
     """Remove a file or directory that a stressor created. It may be missing or incomplete."""
     with contextlib.suppress(FileNotFoundError):
         if os.path.isdir(path) and not os.path.islink(path):

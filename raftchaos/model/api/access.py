@@ -7,26 +7,26 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.api.parts import Answer, Body, Flag, Name, Part, Request
+from raftchaos.model.api.parts import ApiObject, ApiRequestBody, ApiResponse, CertificateRequestPem, Flag, Name
 
-_Seconds = Annotated[
-    Annotated[float, Meta(gt=0, le=limits.TOKEN_LONGEST)] | None,
-    Meta(description=f"a number of seconds, at most {limits.TOKEN_LONGEST:.15g}"),
+_LifetimeSeconds = Annotated[
+    Annotated[float, Meta(gt=0, le=limits.MAX_TOKEN_LIFETIME)] | None,
+    Meta(description=f"a number of seconds, at most {limits.MAX_TOKEN_LIFETIME:.15g}"),
 ]
 Role = Literal["viewer", "operator", "admin"]
 _Role = Annotated[Role, Meta(description="one of viewer, operator, admin")]
 
 
-class LinkBody(Body, frozen=True):
+class LinkBody(ApiRequestBody, frozen=True):
     """A request to sign in to `raftchaos console` with a link."""
 
-    link: Annotated[str, Meta(max_length=limits.CALLER_TEXT, description="the secret of a link")]
+    link: Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH, description="the secret of a link")]
 
     def __repr__(self) -> str:
         return "LinkBody()"
 
 
-class Opened(Part, frozen=True):
+class ConsoleLogin(ApiObject, frozen=True):
     """The result of signing in to `raftchaos console` with a link."""
 
     secret: str
@@ -36,7 +36,7 @@ class Opened(Part, frozen=True):
         return "Opened()"
 
 
-class SessionView(Answer, frozen=True):
+class SessionView(ApiResponse, frozen=True):
     """The identity of the caller."""
 
     name: str
@@ -49,32 +49,32 @@ class SessionView(Answer, frozen=True):
     """The time at which the caller's token expires, or 0 if the caller has no token."""
 
 
-class TokenBody(Body, frozen=True):
+class TokenBody(ApiRequestBody, frozen=True):
     """A request to issue an API token."""
 
     name: Name
     role: _Role
-    seconds: _Seconds = None
+    seconds: _LifetimeSeconds = None
 
 
-class CertificateBody(Body, frozen=True):
+class CertificateBody(ApiRequestBody, frozen=True):
     """A request to issue a client certificate."""
 
     name: Name
     role: _Role
-    request: Request
-    seconds: _Seconds = None
+    request: CertificateRequestPem
+    seconds: _LifetimeSeconds = None
 
 
-class JoinTokenBody(Body, frozen=True):
+class JoinTokenBody(ApiRequestBody, frozen=True):
     """A request to issue a token with which peers can join the cluster."""
 
-    seconds: _Seconds = None
+    seconds: _LifetimeSeconds = None
     single: Flag = False
     """Whether only one peer can use the token."""
 
 
-class IssuedToken(Answer, frozen=True):
+class IssuedToken(ApiResponse, frozen=True):
     """A newly issued token."""
 
     id: str
@@ -86,7 +86,7 @@ class IssuedToken(Answer, frozen=True):
         return f"IssuedToken({self.id})"
 
 
-class IssuedCertificate(Answer, frozen=True):
+class IssuedCertificate(ApiResponse, frozen=True):
     """A newly issued certificate."""
 
     certificate: str
@@ -95,14 +95,14 @@ class IssuedCertificate(Answer, frozen=True):
     """The certificates of the CAs to trust, in PEM format."""
 
 
-class RevokedToken(Answer, frozen=True):
+class RevokedToken(ApiResponse, frozen=True):
     """The confirmation that a token was revoked."""
 
     revoked: str
     """The ID of the token."""
 
 
-class TokenView(Part, frozen=True):
+class TokenView(ApiObject, frozen=True):
     """An API token, without its secret."""
 
     id: str
@@ -114,7 +114,7 @@ class TokenView(Part, frozen=True):
     created_by: str
 
 
-class JoinTokenView(Part, frozen=True):
+class JoinTokenView(ApiObject, frozen=True):
     """A join token, without its secret."""
 
     id: str
@@ -127,14 +127,14 @@ class JoinTokenView(Part, frozen=True):
     created_by: str
 
 
-class Tokens(Answer, frozen=True):
+class Tokens(ApiResponse, frozen=True):
     """All tokens that have not been revoked."""
 
     tokens: tuple[TokenView, ...]
     join_tokens: tuple[JoinTokenView, ...]
 
 
-class AuthorityView(Part, frozen=True):
+class AuthorityView(ApiObject, frozen=True):
     """A trusted certificate authority (CA)."""
 
     fingerprint: str
@@ -144,7 +144,7 @@ class AuthorityView(Part, frozen=True):
     """Whether this CA signs new certificates."""
 
 
-class Authorities(Answer, frozen=True):
+class Authorities(ApiResponse, frozen=True):
     """The trusted certificate authorities (CAs)."""
 
     authorities: tuple[AuthorityView, ...]
@@ -152,13 +152,13 @@ class Authorities(Answer, frozen=True):
     """The nodes that have not yet switched to the newest CA, each with what it still lacks."""
 
 
-class RotatedAuthority(Answer, frozen=True):
+class RotatedAuthority(ApiResponse, frozen=True):
     """The new certificate authority after a rotation."""
 
     fingerprint: str
 
 
-class AuditBy(Part, frozen=True):
+class AuditCaller(ApiObject, frozen=True):
     """The caller that requested a command."""
 
     name: str
@@ -167,7 +167,7 @@ class AuditBy(Part, frozen=True):
     way: str
 
 
-class AuditOutcome(Part, frozen=True):
+class AuditOutcome(ApiObject, frozen=True):
     """The result of a command."""
 
     code: str
@@ -175,26 +175,26 @@ class AuditOutcome(Part, frozen=True):
     error: str
 
 
-class AuditGap(Part, frozen=True):
+class AuditGap(ApiObject, frozen=True):
     """A range of log indexes that is missing from the trail, because the peer got a snapshot or could not write."""
 
     first: int = field(name="from")
     last: int = field(name="to")
 
 
-class AuditLine(Part, frozen=True, omit_defaults=True):
+class AuditLine(ApiObject, frozen=True, omit_defaults=True):
     """A line of an audit trail: either a committed command or a gap."""
 
     index: int = 0
     wall_ms: int = 0
-    by: AuditBy | None = None
+    by: AuditCaller | None = None
     kind: str = ""
     fields: dict[str, Any] | None = None
     outcome: AuditOutcome | None = None
     gap: AuditGap | None = None
 
 
-class AuditTrail(Answer, frozen=True):
+class AuditTrail(ApiResponse, frozen=True):
     """Lines of a peer's audit trail, oldest first."""
 
     node: str

@@ -7,10 +7,10 @@ from typing import Literal
 
 from msgspec import field
 
-from raftchaos.model.api.parts import Answer, Part
+from raftchaos.model.api.parts import ApiObject, ApiResponse
 
 
-class Recorded(Answer, frozen=True, kw_only=True):
+class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
     """A response that is based on the metrics that one peer has recorded."""
 
     node: str
@@ -33,7 +33,7 @@ class AnomalyType(StrEnum):
     CASCADING_FAILURE = "cascading_failure"
 
 
-class Anomaly(Part, frozen=True):
+class Anomaly(ApiObject, frozen=True):
     """An incident, which is opened, updated while it lasts, and then closed."""
 
     id: str
@@ -60,7 +60,7 @@ class Anomaly(Part, frozen=True):
     """Suggestions for what to investigate first."""
 
 
-class Anomalies(Recorded, frozen=True, kw_only=True):
+class Anomalies(AnalyticsResponse, frozen=True, kw_only=True):
     """A list of anomalies. Those that no fault explains come first; within each group, the most severe come first."""
 
     anomalies: tuple[Anomaly, ...]
@@ -71,13 +71,13 @@ class Anomalies(Recorded, frozen=True, kw_only=True):
 # ---- metrics, trends, forecasts
 
 
-class Metrics(Recorded, frozen=True, kw_only=True):
+class Metrics(AnalyticsResponse, frozen=True, kw_only=True):
     """The names of the recorded metrics."""
 
     metrics: tuple[str, ...]
 
 
-class Readings(Part, frozen=True):
+class MetricSeries(ApiObject, frozen=True):
     """The values of a metric at regular intervals."""
 
     start: float
@@ -87,13 +87,13 @@ class Readings(Part, frozen=True):
     """The values, with null where none is known."""
 
 
-class SeriesAnswer(Recorded, frozen=True, kw_only=True):
+class SeriesAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The recorded values of a metric."""
 
-    series: Readings
+    series: MetricSeries
 
 
-class ChangePoint(Part, frozen=True):
+class ChangePoint(ApiObject, frozen=True):
     """A time at which the level or the slope of a metric changed."""
 
     at: float
@@ -103,14 +103,14 @@ class ChangePoint(Part, frozen=True):
     """The median of the segment after the change, over the same times of day."""
 
 
-Direction = Literal["increasing", "decreasing", "stable", "volatile", "unknown"]
+TrendDirection = Literal["increasing", "decreasing", "stable", "volatile", "unknown"]
 
 
-class Trend(Part, frozen=True):
+class Trend(ApiObject, frozen=True):
     """The direction and rate of a metric's change over a window, with their uncertainty."""
 
     metric: str
-    direction: Direction
+    direction: TrendDirection
     confidence: float
     """The probability that the direction is correct, or 0 if the direction is unknown."""
     rate_per_hour: float
@@ -132,13 +132,13 @@ class Trend(Part, frozen=True):
     change_points: tuple[ChangePoint, ...] = ()
 
 
-class TrendAnswer(Recorded, frozen=True, kw_only=True):
+class TrendAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The trend of a metric."""
 
     trend: Trend
 
 
-class Season(Part, frozen=True):
+class Season(ApiObject, frozen=True):
     """A periodic component of a metric."""
 
     period_seconds: float
@@ -147,7 +147,7 @@ class Season(Part, frozen=True):
     values: tuple[float, ...]
 
 
-class Decomposition(Part, frozen=True):
+class Decomposition(ApiObject, frozen=True):
     """A metric split into components, so that observed = trend + seasons + remainder at every step.
 
     All components are in the unit of the metric.
@@ -167,13 +167,13 @@ class Decomposition(Part, frozen=True):
     notes: tuple[str, ...] = ()
 
 
-class DecompositionAnswer(Recorded, frozen=True, kw_only=True):
+class DecompositionAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The trend, seasons and remainder of a metric."""
 
     decomposition: Decomposition
 
 
-class Expected(Part, frozen=True):
+class ForecastPoint(ApiObject, frozen=True):
     """The forecast for one future step."""
 
     at: float
@@ -188,7 +188,7 @@ class Expected(Part, frozen=True):
     """The baseline that the forecast should beat: the value one season earlier, or else the last value."""
 
 
-class Forecast(Part, frozen=True):
+class Forecast(ApiObject, frozen=True):
     """The predicted values of a metric, each with its 80% and 95% prediction intervals."""
 
     metric: str
@@ -197,20 +197,20 @@ class Forecast(Part, frozen=True):
     """The periods of the detected seasons, in steps."""
     models: str
     """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
-    expected: tuple[Expected, ...]
+    expected: tuple[ForecastPoint, ...]
     notes: tuple[str, ...] = ()
     """Remarks on the forecast, such as how gaps in the data were handled."""
     failures: dict[str, str] = field(default_factory=dict)
     """The reason for each candidate model that could not be fitted."""
 
 
-class ForecastAnswer(Recorded, frozen=True, kw_only=True):
+class ForecastAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The forecast of a metric."""
 
     forecast: Forecast
 
 
-class Insight(Part, frozen=True):
+class Insight(ApiObject, frozen=True):
     """A verifiable prediction, with its due time, its uncertainty and a recommendation."""
 
     metric: str
@@ -236,7 +236,7 @@ class Insight(Part, frozen=True):
     """The absolute error divided by the interval's extent on that side. Above 1, the prediction missed."""
 
 
-class Insights(Recorded, frozen=True, kw_only=True):
+class Insights(AnalyticsResponse, frozen=True, kw_only=True):
     """Current predictions and the accuracy of earlier ones, newest first."""
 
     insights: tuple[Insight, ...]
@@ -245,7 +245,7 @@ class Insights(Recorded, frozen=True, kw_only=True):
 # ---- health
 
 
-class Factor(Part, frozen=True):
+class HealthFactor(ApiObject, frozen=True):
     """The contribution of one component to a health score."""
 
     component: str
@@ -259,19 +259,19 @@ class Factor(Part, frozen=True):
     """The amount that this component adds to 100. It is zero or negative, and rounded to hundredths."""
 
 
-class HealthScore(Part, frozen=True, omit_defaults=True):
+class HealthScore(ApiObject, frozen=True, omit_defaults=True):
     """The health of a target, from 0 to 100. A known score is exactly 100 plus the impacts of its factors."""
 
     target: str
     score: float | None
     """The score, or null if it is unknown how well the target serves requests. Other components do not suffice."""
-    factors: tuple[Factor, ...]
+    factors: tuple[HealthFactor, ...]
     """The factors, with the most harmful first."""
     unknown: tuple[str, ...]
     """The components that could not be measured."""
 
 
-class HealthAnswer(Recorded, frozen=True, kw_only=True):
+class HealthAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The health during the last minute."""
 
     health: HealthScore | None
@@ -281,7 +281,7 @@ class HealthAnswer(Recorded, frozen=True, kw_only=True):
 # ---- relations
 
 
-class Estimate(Part, frozen=True):
+class Estimate(ApiObject, frozen=True):
     """An estimated difference with its 95% confidence interval, unless there is too little independent data for one."""
 
     value: float
@@ -289,7 +289,7 @@ class Estimate(Part, frozen=True):
     high: float | None = None
 
 
-class Impact(Part, frozen=True):
+class Impact(ApiObject, frozen=True):
     """The effect of a task's faults on a metric."""
 
     metric: str
@@ -302,7 +302,7 @@ class Impact(Part, frozen=True):
     """The difference between the metric after and before the faults. It is null with a control group."""
 
 
-class ImpactAnswer(Recorded, frozen=True, kw_only=True):
+class ImpactAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The effect of a task on latency and errors."""
 
     impact: tuple[Impact, ...]

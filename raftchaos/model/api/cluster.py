@@ -10,11 +10,22 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.api.parts import END, Address, Answer, Body, Flag, Name, Part, Reason, Request, Word
+from raftchaos.model.api.parts import (
+    END_OF_TEXT,
+    Address,
+    ApiObject,
+    ApiRequestBody,
+    ApiResponse,
+    CertificateRequestPem,
+    Flag,
+    Name,
+    Reason,
+    ShortText,
+)
 from raftchaos.model.nodes import NodeStatus
 
 
-class Quorum(Part, frozen=True, omit_defaults=True):
+class Quorum(ApiObject, frozen=True, omit_defaults=True):
     """The voters of the cluster, and which of them the responding peer can reach."""
 
     voters: tuple[str, ...]
@@ -29,7 +40,7 @@ class Quorum(Part, frozen=True, omit_defaults=True):
     """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
 
 
-class NodeCounts(Part, frozen=True):
+class NodeCounts(ApiObject, frozen=True):
     """The number of nodes in total, the number that are drained, and the number in each status."""
 
     total: int
@@ -39,7 +50,7 @@ class NodeCounts(Part, frozen=True):
     failed: int
 
 
-class HaltView(Part, frozen=True):
+class HaltView(ApiObject, frozen=True):
     """A halt (emergency stop) that is in force."""
 
     id: str
@@ -49,7 +60,7 @@ class HaltView(Part, frozen=True):
     wall_ms: int
 
 
-class Notices(Part, frozen=True):
+class NoticeCounts(ApiObject, frozen=True):
     """The state of the queue of notifications to external receivers."""
 
     waiting: int
@@ -57,7 +68,7 @@ class Notices(Part, frozen=True):
     """The number of notices that were discarded undelivered because the queue was full."""
 
 
-class Status(Answer, frozen=True):
+class ClusterStatus(ApiResponse, frozen=True):
     """A summary of the responding peer and its cluster."""
 
     name: str
@@ -91,7 +102,7 @@ class Status(Answer, frozen=True):
     nodes: NodeCounts
     tasks_unfinished: int
     tasks_finished: int
-    notices: Notices
+    notices: NoticeCounts
     active_faults: tuple[ActiveFault, ...]
     """The faults that are active on this peer."""
     commit_index: int
@@ -102,7 +113,7 @@ class Status(Answer, frozen=True):
     """A hash of the replicated state. It is the same on all peers at the same `index`."""
 
 
-class NodeView(Answer, frozen=True):
+class NodeView(ApiResponse, frozen=True):
     """A node as the registry records it, with its role in the cluster."""
 
     name: str
@@ -133,50 +144,53 @@ class NodeView(Answer, frozen=True):
     live_runs: tuple[str, ...]
 
 
-class Nodes(Answer, frozen=True):
+class Nodes(ApiResponse, frozen=True):
     """All nodes, sorted by name."""
 
     nodes: tuple[NodeView, ...]
 
 
-class Removed(Answer, frozen=True):
+class RemovalAnswer(ApiResponse, frozen=True):
     """The confirmation that something was removed."""
 
     removed: str
 
 
-class JoinBody(Body, frozen=True):
+class JoinBody(ApiRequestBody, frozen=True):
     """A new peer's request to join the cluster."""
 
     name: Name
     directory: Annotated[
-        str, Meta(pattern=f"^[0-9a-f]{{32}}{END}", description="the id of a data directory: 32 hexadecimal digits")
+        str,
+        Meta(pattern=f"^[0-9a-f]{{32}}{END_OF_TEXT}", description="the id of a data directory: 32 hexadecimal digits"),
     ]
     raft_address: Address
     api_address: Address
-    version: Word = ""
+    version: ShortText = ""
     observer: Flag = False
-    request: Request = ""
+    request: CertificateRequestPem = ""
     """A certificate signing request, or empty if the peer needs no certificate."""
     hosts: Annotated[
         tuple[Annotated[str, Meta(min_length=1)], ...],
         Meta(max_length=8, description="a list of at most 8 names or addresses"),
     ] = ()
-    token: Word = ""
+    token: ShortText = ""
     """The ID of a join token, or empty if the caller itself is allowed to admit peers."""
-    proof: Annotated[str, Meta(max_length=2 * limits.NAME, description="a signature with the join token, base64")] = ""
+    proof: Annotated[
+        str, Meta(max_length=2 * limits.MAX_NAME_LENGTH, description="a signature with the join token, base64")
+    ] = ""
 
     def __post_init__(self) -> None:
         parse_address(self.raft_address, what="the field 'raftAddress'")
         parse_address(self.api_address, what="the field 'apiAddress'")
 
-    def asked(self) -> dict[str, Any]:
+    def signed_fields(self) -> dict[str, Any]:
         """Return the fields that `proof` signs, as plain data."""
         fields: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(self, token="", proof=""))
         return fields
 
 
-class JoinAnswer(Answer, frozen=True):
+class JoinAnswer(ApiResponse, frozen=True):
     """The information that a new peer needs to join the cluster."""
 
     cluster: str
@@ -189,17 +203,20 @@ class JoinAnswer(Answer, frozen=True):
     """The certificates of the CAs to trust, in PEM format."""
 
 
-class HaltBody(Body, frozen=True):
+class HaltBody(ApiRequestBody, frozen=True):
     """A request for an emergency stop, which reverts all faults and prevents new ones."""
 
     reason: Reason = ""
-    id: Annotated[str, Meta(max_length=limits.TASK_ID, description=f"an id of at most {limits.TASK_ID} characters")] = (
-        ""
-    )
+    id: Annotated[
+        str,
+        Meta(
+            max_length=limits.MAX_TASK_ID_LENGTH, description=f"an id of at most {limits.MAX_TASK_ID_LENGTH} characters"
+        ),
+    ] = ""
     """An ID that the caller may choose, so that the request can be retried safely."""
 
 
-class HaltAnswer(Answer, frozen=True):
+class HaltAnswer(ApiResponse, frozen=True):
     """The confirmation that a halt is in force."""
 
     id: str
@@ -213,7 +230,7 @@ class HaltAnswer(Answer, frozen=True):
     """
 
 
-class ResumeBody(Body, frozen=True):
+class ResumeBody(ApiRequestBody, frozen=True):
     """A request to lift halts."""
 
     halts: Annotated[
@@ -222,13 +239,13 @@ class ResumeBody(Body, frozen=True):
     ] = None
 
 
-class ResumeAnswer(Answer, frozen=True):
+class ResumeAnswer(ApiResponse, frozen=True):
     """The halts that were lifted."""
 
     lifted: tuple[str, ...]
 
 
-class HealthCheck(Part, frozen=True, omit_defaults=True):
+class HealthCheck(ApiObject, frozen=True, omit_defaults=True):
     """The liveness and readiness of a peer. Unauthenticated callers get only `live` and `ready`."""
 
     live: bool

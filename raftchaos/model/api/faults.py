@@ -8,15 +8,15 @@ from msgspec import Meta, field
 from msgspec.structs import force_setattr
 
 from raftchaos import limits
-from raftchaos.address import parse_address, parse_ports, parse_service
-from raftchaos.model.api.parts import END, Address, Answer, Body, Part
+from raftchaos.address import parse_address, parse_port_range, parse_service
+from raftchaos.model.api.parts import END_OF_TEXT, Address, ApiObject, ApiRequestBody, ApiResponse
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
-TOXIPROXY_RUN: Final = "toxiproxy:"
+TOXIPROXY_RUN_PREFIX: Final = "toxiproxy:"
 """The prefix of run IDs for faults that were set through the toxiproxy API. Task IDs never contain a colon."""
 
 
-class ActiveFault(Part, frozen=True):
+class ActiveFault(ApiObject, frozen=True):
     """A fault that is currently active on a peer."""
 
     run: str
@@ -29,7 +29,7 @@ class ActiveFault(Part, frozen=True):
     """The reason why the last attempt to revert the run failed, if it did. The revert is retried."""
 
 
-class SeenFault(Part, frozen=True):
+class ObservedFault(ApiObject, frozen=True):
     """A fault as it was observed on a peer's machine, compared with the undo journal."""
 
     DORMANT: ClassVar[str] = "dormant"
@@ -56,17 +56,17 @@ class SeenFault(Part, frozen=True):
     """The source of the fault, derived from `run`: `task`, or `toxiproxy` for the toxiproxy API."""
 
     def __post_init__(self) -> None:
-        force_setattr(self, "origin", "toxiproxy" if self.run.startswith(TOXIPROXY_RUN) else "task")
+        force_setattr(self, "origin", "toxiproxy" if self.run.startswith(TOXIPROXY_RUN_PREFIX) else "task")
 
 
-class SeenFaults(Answer, frozen=True):
+class ObservedFaults(ApiResponse, frozen=True):
     """The faults that were observed on a peer."""
 
     node: str
-    faults: tuple[SeenFault, ...]
+    faults: tuple[ObservedFault, ...]
 
 
-class FaultTypeView(Part, frozen=True):
+class FaultTypeView(ApiObject, frozen=True):
     """A fault type in the catalog."""
 
     type: str
@@ -83,24 +83,24 @@ class FaultTypeView(Part, frozen=True):
     """The reason why the responding peer's machine does not support the fault, or empty if it does."""
 
 
-class FaultTypes(Answer, frozen=True):
+class FaultTypes(ApiResponse, frozen=True):
     """The fault types that a peer knows."""
 
     node: str
     faults: tuple[FaultTypeView, ...]
 
 
-_FILE = Annotated[
+_FilePath = Annotated[
     str,
     Meta(
-        max_length=limits.FAULT_PATH,
-        pattern=rf"^[^\x00-\x1f\x7f-\x9f]*{END}",
-        description=f"a path of at most {limits.FAULT_PATH} characters",
+        max_length=limits.MAX_PATH_LENGTH,
+        pattern=rf"^[^\x00-\x1f\x7f-\x9f]*{END_OF_TEXT}",
+        description=f"a path of at most {limits.MAX_PATH_LENGTH} characters",
     ),
 ]
 
 
-class ProxyBody(Body, frozen=True):
+class ProxyBody(ApiRequestBody, frozen=True):
     """A request to start a proxy.
 
     With `certificate` and `key`, which are files on the peer's machine, the proxy terminates TLS. If `certificate` is
@@ -120,16 +120,16 @@ class ProxyBody(Body, frozen=True):
         str,
         Meta(
             min_length=1,
-            max_length=limits.PROXY_NAME,
-            description=f"a text of at least 1, at most {limits.PROXY_NAME} characters",
+            max_length=limits.MAX_PROXY_NAME_LENGTH,
+            description=f"a text of at least 1, at most {limits.MAX_PROXY_NAME_LENGTH} characters",
         ),
     ]
     listen: Address
     upstream: Address
-    certificate: _FILE = ""
-    key: _FILE = ""
-    ca: _FILE = ""
-    client_certificate: _FILE = ""
+    certificate: _FilePath = ""
+    key: _FilePath = ""
+    ca: _FilePath = ""
+    client_certificate: _FilePath = ""
     tls: Annotated[str, Meta(max_length=16, description="starttls or refuse")] = ""
     cluster: Annotated[str, Meta(max_length=300, description="HOST:FIRST-LAST")] = ""
 
@@ -137,10 +137,10 @@ class ProxyBody(Body, frozen=True):
         parse_address(self.listen, what="the field 'listen'", any_port=True)
         parse_service(self.upstream, what="the field 'upstream'")
         if self.cluster:
-            parse_ports(self.cluster, what="the field 'cluster'")
+            parse_port_range(self.cluster, what="the field 'cluster'")
 
 
-class OperationView(Part, frozen=True):
+class OperationView(ApiObject, frozen=True):
     """Statistics of one kind of command or query that clients sent through a proxy to a database or broker."""
 
     proxy: str
@@ -156,7 +156,7 @@ class OperationView(Part, frozen=True):
     p99: float | None
 
 
-class ProxyView(Answer, frozen=True):
+class ProxyView(ApiResponse, frozen=True):
     """A proxy on a node."""
 
     node: str
@@ -180,7 +180,7 @@ class ProxyView(Answer, frozen=True):
     """Whether the addresses were set through the toxiproxy API, which has no authentication."""
 
 
-class Proxies(Answer, frozen=True):
+class Proxies(ApiResponse, frozen=True):
     """The proxies of a node, sorted by name."""
 
     node: str

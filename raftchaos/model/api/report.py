@@ -12,7 +12,7 @@ from msgspec import field
 
 from raftchaos.model.api.analytics import Anomaly
 from raftchaos.model.api.faults import OperationView
-from raftchaos.model.api.parts import Answer, MissingNode, Part
+from raftchaos.model.api.parts import ApiObject, ApiResponse, MissingNode
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedOrchestration
@@ -34,7 +34,7 @@ class ProbeState(StrEnum):
     """The probe could not be run."""
 
 
-class Told(Part, frozen=True):
+class ReportedFailure(ApiObject, frozen=True):
     """A failed check of a probe."""
 
     at_ms: int
@@ -44,7 +44,7 @@ class Told(Part, frozen=True):
     failure: ProbeFailure
 
 
-class ReportedProbe(Part, frozen=True):
+class ReportedProbe(ApiObject, frozen=True):
     """A probe of the steady state, with all of its results."""
 
     name: str
@@ -62,11 +62,11 @@ class ReportedProbe(Part, frozen=True):
     """
     states: tuple[ProbeState | None, ...]
     """The state in each interval of `stepMs` from `startMs`, with null where the probe did not run."""
-    told: tuple[Told, ...]
+    told: tuple[ReportedFailure, ...]
     """The first failures on each node, oldest first."""
 
 
-class TrafficPhase(Part, frozen=True):
+class TrafficPhase(ApiObject, frozen=True):
     """The totals of the clients' traffic during one period."""
 
     seconds: float
@@ -80,7 +80,7 @@ class TrafficPhase(Part, frozen=True):
     """The total time during which clients were waiting and none got a response. Only stalls of 5 s or more count."""
 
 
-class ReportedTraffic(Part, frozen=True):
+class ReportedTraffic(ApiObject, frozen=True):
     """The traffic of the task's loads or, if it has none, of all proxies of the peers.
 
     Each series has one value for each interval of `stepMs` from `startMs`, with null where no peer was observing.
@@ -103,7 +103,7 @@ class ReportedTraffic(Part, frozen=True):
     """
 
 
-class ReportedNode(Part, frozen=True):
+class ReportedNode(ApiObject, frozen=True):
     """A node that contributed to the report."""
 
     name: str
@@ -111,7 +111,7 @@ class ReportedNode(Part, frozen=True):
     """The raftchaos version that the node runs."""
 
 
-class ReportedWeakSpot(Part, frozen=True):
+class ReportedWeakSpot(ApiObject, frozen=True):
     """A human-readable description of a weak spot."""
 
     number: int
@@ -140,7 +140,7 @@ class NoteKind(StrEnum):
     """A preview of what a search would encounter, from a search that only observed the traffic."""
 
 
-class SearchNote(Part, frozen=True):
+class SearchNote(ApiObject, frozen=True):
     """An observation from a search, other than a weak spot."""
 
     kind: NoteKind
@@ -150,7 +150,7 @@ class SearchNote(Part, frozen=True):
     """The recommended action."""
 
 
-class SearchSummary(Part, frozen=True):
+class SearchSummary(ApiObject, frozen=True):
     """A human-readable summary of the `findings` of a search for weak spots."""
 
     total: str
@@ -167,7 +167,7 @@ class SearchSummary(Part, frozen=True):
     """The faults and pairs of faults that need a result but have no entry in `findings.cells`."""
 
 
-class TaskReport(Answer, frozen=True, kw_only=True):
+class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The report of a task."""
 
     task: TaskView

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.parts import Answer, Part
+from raftchaos.model.api.parts import ApiObject, ApiResponse
 
 
-class Template(Part, frozen=True):
+class Template(ApiObject, frozen=True):
     """An experiment that comes with raftchaos."""
 
     name: str
@@ -14,7 +14,7 @@ class Template(Part, frozen=True):
     """The experiment as YAML with comments."""
 
 
-class Templates(Answer, frozen=True, kw_only=True):
+class Templates(ApiResponse, frozen=True, kw_only=True):
     """All built-in experiment templates, sorted by name."""
 
     templates: tuple[Template, ...]

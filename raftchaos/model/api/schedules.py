@@ -6,15 +6,15 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.api.parts import Answer, Body, Part, Reason, Word
+from raftchaos.model.api.parts import ApiObject, ApiRequestBody, ApiResponse, Reason, ShortText
 from raftchaos.model.api.tasks import TaskId
 from raftchaos.model.statuses import ConcurrencyPolicy
-from raftchaos.records.record import INTEGER
+from raftchaos.records.record import MAX_INT64
 
-Moment = Annotated[int, Meta(ge=0, le=INTEGER, description="milliseconds since 1970-01-01 UTC")]
+TimestampMs = Annotated[int, Meta(ge=0, le=MAX_INT64, description="milliseconds since 1970-01-01 UTC")]
 
 
-class FiringView(Part, frozen=True, omit_defaults=True):
+class FiringView(ApiObject, frozen=True, omit_defaults=True):
     """An occasion on which a schedule was due."""
 
     at_ms: int
@@ -25,7 +25,7 @@ class FiringView(Part, frozen=True, omit_defaults=True):
     """The verdict of the task, or its status until it has ended; empty if the cluster no longer keeps it."""
 
 
-class ScheduleView(Answer, frozen=True, kw_only=True):
+class ScheduleView(ApiResponse, frozen=True, kw_only=True):
     """A schedule that starts an experiment at set times."""
 
     name: str
@@ -46,30 +46,30 @@ class ScheduleView(Answer, frozen=True, kw_only=True):
     """The caller that last saved or resumed the schedule. If it is an API token, tasks start only while it is valid."""
 
 
-class Schedules(Answer, frozen=True, kw_only=True):
+class Schedules(ApiResponse, frozen=True, kw_only=True):
     """All schedules, sorted by name."""
 
     schedules: tuple[ScheduleView, ...]
 
 
-class TriggerBody(Body, frozen=True):
+class TriggerBody(ApiRequestBody, frozen=True):
     """A request to run the experiment of a schedule now."""
 
     id: TaskId = ""
     """The ID of the new task. The caller may choose it, so that the request can be retried safely."""
 
 
-class FreezeBody(Body, frozen=True, kw_only=True):
+class FreezeBody(ApiRequestBody, frozen=True, kw_only=True):
     """A request for a freeze: a period during which the cluster accepts no tasks."""
 
-    from_ms: Moment
-    to_ms: Moment
+    from_ms: TimestampMs
+    to_ms: TimestampMs
     reason: Reason = ""
-    id: Word = ""
+    id: ShortText = ""
     """An ID that the caller may choose, so that the request can be retried safely."""
 
 
-class FreezeView(Part, frozen=True):
+class FreezeView(ApiObject, frozen=True):
     """A period during which the cluster accepts no tasks."""
 
     id: str
@@ -78,7 +78,7 @@ class FreezeView(Part, frozen=True):
     reason: str
 
 
-class Freezes(Answer, frozen=True, kw_only=True):
+class Freezes(ApiResponse, frozen=True, kw_only=True):
     """The current and future freezes, sorted by start time."""
 
     freezes: tuple[FreezeView, ...]

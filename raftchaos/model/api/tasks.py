@@ -7,39 +7,49 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.api.parts import Answer, Body, Part, Reason
-from raftchaos.model.mandate import Mandate
+from raftchaos.model.api.parts import ApiObject, ApiRequestBody, ApiResponse, Reason
+from raftchaos.model.mandate import Impersonation
 from raftchaos.model.parameters.common import CommonParameters
 from raftchaos.model.runs import Effect, RunStatus
 from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.weak_spots import Exploration, Findings
 
-_DOCUMENTS: Final = "#/components/schemas/"
-_NAMED: Final = {"anyOf": [{"$ref": _DOCUMENTS + kind} for kind in ("ChaosScenario", "ChaosOrchestration")]}
+_SCHEMA_REF_PREFIX: Final = "#/components/schemas/"
+_REFERENCED_DOCUMENT_SCHEMA: Final = {
+    "anyOf": [{"$ref": _SCHEMA_REF_PREFIX + kind} for kind in ("ChaosScenario", "ChaosOrchestration")]
+}
 
 
-class PreviewBody(Body, frozen=True):
+class PreviewBody(ApiRequestBody, frozen=True):
     """A request to preview what an experiment would do if it were submitted now."""
 
     document: Annotated[
         Any,
-        Meta(description="a ChaosOrchestration", extra_json_schema={"$ref": f"{_DOCUMENTS}ChaosOrchestration"}),
+        Meta(description="a ChaosOrchestration", extra_json_schema={"$ref": f"{_SCHEMA_REF_PREFIX}ChaosOrchestration"}),
     ]
     scenarios: Annotated[
-        list[Annotated[Any, Meta(extra_json_schema=_NAMED)]],
+        list[Annotated[Any, Meta(extra_json_schema=_REFERENCED_DOCUMENT_SCHEMA)]],
         Meta(description="a list of the documents that its steps name: ChaosScenario and ChaosOrchestration"),
     ] = field(default_factory=list)
-    mandate: Annotated[Mandate | None, Meta(description="a user of Kubernetes, and namespaces that are spared")] = None
+    mandate: Annotated[
+        Impersonation | None, Meta(description="a user of Kubernetes, and namespaces that are spared")
+    ] = None
     """The user on whose behalf the caller submits the experiment. It grants no rights: both must be authorized."""
 
 
-class CheckBody(Body, frozen=True):
+class CheckBody(ApiRequestBody, frozen=True):
     """A request to validate the text of an experiment."""
 
-    text: Annotated[str, Meta(max_length=limits.CHECKED, description=f"YAML, at most {limits.CHECKED:,} characters")]
+    text: Annotated[
+        str,
+        Meta(
+            max_length=limits.MAX_CHECKED_YAML_LENGTH,
+            description=f"YAML, at most {limits.MAX_CHECKED_YAML_LENGTH:,} characters",
+        ),
+    ]
 
 
-class ProblemView(Part, frozen=True):
+class ProblemView(ApiObject, frozen=True):
     """A problem in the text of an experiment."""
 
     line: int
@@ -56,7 +66,7 @@ class ProblemView(Part, frozen=True):
     """`found`, `expected` and `suggestion` combined into a sentence."""
 
 
-class CheckAnswer(Answer, frozen=True):
+class CheckAnswer(ApiResponse, frozen=True):
     """The result of validating a text: its problems, or the experiments that it contains."""
 
     problems: tuple[ProblemView, ...]
@@ -69,8 +79,8 @@ TaskId = Annotated[
     str,
     Meta(
         min_length=1,
-        max_length=limits.TASK_ID,
-        description=f"at most {limits.TASK_ID} letters, digits, and . _ - after the first",
+        max_length=limits.MAX_TASK_ID_LENGTH,
+        description=f"at most {limits.MAX_TASK_ID_LENGTH} letters, digits, and . _ - after the first",
     ),
 ]
 
@@ -82,7 +92,7 @@ class TaskBody(PreviewBody, frozen=True):
     """The permanent ID of the task. If the caller chooses none, one is generated."""
 
 
-class RerunBody(Body, frozen=True):
+class RerunBody(ApiRequestBody, frozen=True):
     """A request to repeat the experiment of an earlier task."""
 
     seed: Annotated[Literal["same", "new"], Meta(description="same or new")] = "same"
@@ -91,13 +101,13 @@ class RerunBody(Body, frozen=True):
     """The ID of the new task. If the caller chooses none, one is generated."""
 
 
-class CancelBody(Body, frozen=True):
+class CancelBody(ApiRequestBody, frozen=True):
     """A request to revert a task's active faults and end the task."""
 
     reason: Reason = ""
 
 
-class FaultView(Part, frozen=True, omit_defaults=True):
+class FaultView(ApiObject, frozen=True, omit_defaults=True):
     """A fault of a step, with all parameters filled in.
 
     After the task has ended, long texts in the parameters may be truncated, or the parameters omitted; see the task's
@@ -115,7 +125,7 @@ class FaultView(Part, frozen=True, omit_defaults=True):
         return CommonParameters.decode(self.parameters)
 
 
-class RunView(Part, frozen=True):
+class RunView(ApiObject, frozen=True):
     """A run: one step on one node. Times are in milliseconds since the epoch, or 0 if unknown."""
 
     id: str
@@ -136,7 +146,7 @@ class RunView(Part, frozen=True):
     """The reason in plain words."""
 
 
-class StepPart(Part, frozen=True, omit_defaults=True):
+class StepDefinition(ApiObject, frozen=True, omit_defaults=True):
     """The faults and the timing of a step."""
 
     name: str
@@ -147,7 +157,7 @@ class StepPart(Part, frozen=True, omit_defaults=True):
     continue_on_failure: bool
 
 
-class StepView(StepPart, frozen=True):
+class StepView(StepDefinition, frozen=True):
     """A step of a task with its runs."""
 
     index: int
@@ -162,7 +172,7 @@ class StepView(StepPart, frozen=True):
     """The condition under which the step runs, or empty if it always runs."""
 
 
-class NodeOutcome(Part, frozen=True):
+class NodeOutcome(ApiObject, frozen=True):
     """The outcome of a task on one node."""
 
     outcome: str
@@ -172,7 +182,7 @@ class NodeOutcome(Part, frozen=True):
     effects: Effect
 
 
-class UnderFaults(Part, frozen=True):
+class ProbeCountsUnderFaults(ApiObject, frozen=True):
     """The results of a probe while faults were active."""
 
     asked: int = 0
@@ -183,7 +193,7 @@ class UnderFaults(Part, frozen=True):
     """The longest continuous period during which no client was served."""
 
 
-class ResponseTimes(Part, frozen=True):
+class ResponseTimes(ApiObject, frozen=True):
     """Percentiles of the response time, in milliseconds."""
 
     p50: int
@@ -191,7 +201,7 @@ class ResponseTimes(Part, frozen=True):
     p99: int
 
 
-class ProbeOutcome(Part, frozen=True):
+class ProbeOutcome(ApiObject, frozen=True):
     """The results of a steady-state probe over the whole task."""
 
     name: str
@@ -203,7 +213,7 @@ class ProbeOutcome(Part, frozen=True):
     """The number of times that the probe could not be run."""
     found: float | None = None
     """The number that the last check measured, if this type of probe measures one."""
-    under: UnderFaults = UnderFaults()
+    under: ProbeCountsUnderFaults = ProbeCountsUnderFaults()
     """The results while faults were active."""
     before: ResponseTimes | None = None
     """The response times before the first fault, excluding errors that arrived in time; null if there were none."""
@@ -215,7 +225,7 @@ class ProbeOutcome(Part, frozen=True):
     """The limit for the response time, or 0 if there is none."""
 
 
-class ReasonView(Part, frozen=True):
+class ReasonView(ApiObject, frozen=True):
     """A reason for a verdict, as data and as a sentence. Later releases may add codes."""
 
     code: str
@@ -228,7 +238,7 @@ class ReasonView(Part, frozen=True):
     """The names of the probes that it is about."""
 
 
-class AssertionOutcome(Part, frozen=True):
+class AssertionOutcome(ApiObject, frozen=True):
     """The outcome of an assertion."""
 
     name: str
@@ -243,7 +253,7 @@ class AssertionOutcome(Part, frozen=True):
     """The code and the facts behind `told`."""
 
 
-class ServiceOutcome(Part, frozen=True):
+class ServiceOutcome(ApiObject, frozen=True):
     """The outcome of a task for the service under test."""
 
     clients: str
@@ -260,7 +270,7 @@ class ServiceOutcome(Part, frozen=True):
     """A sentence that states how long faults were active and how many checks failed during that time."""
 
 
-class BrokeIn(Part, frozen=True):
+class BreachPoint(ApiObject, frozen=True):
     """The point at which a service lost its steady state."""
 
     step: int
@@ -270,7 +280,7 @@ class BrokeIn(Part, frozen=True):
     """The time for which the faults of that step had been active."""
 
 
-class TaskRow(Answer, frozen=True):
+class TaskRow(ApiResponse, frozen=True):
     """The summary of a task, as it appears in lists."""
 
     id: str
@@ -312,7 +322,7 @@ class TaskRow(Answer, frozen=True):
     """The details that were omitted to limit the size of the stored task."""
     approved_by: str = ""
     """The caller that approved the task, if it needed approval."""
-    broke_in: BrokeIn | None = None
+    broke_in: BreachPoint | None = None
     """The point at which the service broke; null if it survived every step, or if that is unknown.
 
     It is set as soon as the service breaks, and the task then ends as failed.
@@ -335,7 +345,7 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
     """The findings of the search so far. After the task has ended, some may be omitted; see `shed`."""
 
 
-class Tasks(Answer, frozen=True):
+class Tasks(ApiResponse, frozen=True):
     """A page of tasks: the unfinished ones first, then the others from newest to oldest."""
 
     tasks: tuple[TaskRow, ...]
@@ -343,7 +353,7 @@ class Tasks(Answer, frozen=True):
     """The ID after which the next page starts, or empty on the last page."""
 
 
-class PlannedRun(Part, frozen=True):
+class PlannedRun(ApiObject, frozen=True):
     """A run that would be planned."""
 
     run: str
@@ -352,7 +362,7 @@ class PlannedRun(Part, frozen=True):
     duration_seconds: float
 
 
-class SearchStage(Part, frozen=True):
+class SearchStage(ApiObject, frozen=True):
     """The place of a step in a bisection, which tries a fault at several strengths."""
 
     of: str
@@ -361,7 +371,7 @@ class SearchStage(Part, frozen=True):
     value: float
 
 
-class PlannedStep(StepPart, frozen=True):
+class PlannedStep(StepDefinition, frozen=True):
     """A step in a preview."""
 
     runs: tuple[PlannedRun, ...]
@@ -374,7 +384,7 @@ class PlannedStep(StepPart, frozen=True):
     stage: SearchStage | None = None
 
 
-class PlannedLoad(Part, frozen=True):
+class PlannedLoad(ApiObject, frozen=True):
     """A load in a preview."""
 
     name: str
@@ -386,7 +396,7 @@ class PlannedLoad(Part, frozen=True):
     """The nodes that would currently send the load."""
 
 
-class Refusal(Part, frozen=True, omit_defaults=True):
+class RefusalView(ApiObject, frozen=True, omit_defaults=True):
     """A reason why a request would be refused."""
 
     code: str
@@ -394,7 +404,7 @@ class Refusal(Part, frozen=True, omit_defaults=True):
     hint: str = ""
 
 
-class Bounds(Part, frozen=True):
+class BlastRadiusView(ApiObject, frozen=True):
     """The limits on the number of nodes that may have active faults at the same time."""
 
     active_nodes: int
@@ -403,11 +413,11 @@ class Bounds(Part, frozen=True):
     at_once: int
 
 
-class PreviewAnswer(Answer, frozen=True):
+class PreviewAnswer(ApiResponse, frozen=True):
     """A preview of what an experiment would do if it were submitted now."""
 
     accepted: bool
-    refusals: tuple[Refusal, ...]
+    refusals: tuple[RefusalView, ...]
     name: str
     mode: CoordinationMode
     deadline_seconds: float
@@ -417,7 +427,7 @@ class PreviewAnswer(Answer, frozen=True):
     """The nodes that the experiment may affect."""
     takers: int
     """The number of nodes on which each step runs at a time."""
-    limits: Bounds
+    limits: BlastRadiusView
     steps: tuple[PlannedStep, ...]
     load: tuple[PlannedLoad, ...] = ()
     """The loads that would be sent from the acceptance of the task until its end."""

@@ -15,22 +15,22 @@ from pkgutil import iter_modules
 from typing import Final
 
 from raftchaos.model.parameters import FaultParameters, FaultType, OneShotParameters, Parameters
-from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
 
 
-class _Catalogue(UserDict[str, FaultType]):
+class _LazyCatalog(UserDict[str, FaultType]):
     """A mapping that imports each fault's module on first access, because a document uses only a few faults."""
 
     def __getitem__(self, name: str) -> FaultType:
         fault: FaultType | None = self.data[name]
         if fault is None:
-            fault = declared(name) if name in PROXY_FAULTS else import_module(f"{__name__}.{name}").FAULT
+            fault = proxy_fault_type(name) if name in PROXY_FAULTS else import_module(f"{__name__}.{name}").FAULT
             self.data[name] = fault
         return fault
 
 
-_NAMES: Final = sorted([*PROXY_FAULTS, *(file.name for file in iter_modules(__path__))])
-FAULTS: Final = _Catalogue(dict.fromkeys(_NAMES))  # type: ignore[arg-type]
+_FAULT_NAMES: Final = sorted([*PROXY_FAULTS, *(file.name for file in iter_modules(__path__))])
+FAULTS: Final = _LazyCatalog(dict.fromkeys(_FAULT_NAMES))  # type: ignore[arg-type]
 """Every fault by its type, in alphabetical order."""
 
 __all__ = ["FAULTS", "FaultParameters", "FaultType", "OneShotParameters", "Parameters"]

@@ -8,9 +8,9 @@ from msgspec import Meta
 
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.parameters.command import Command
-from raftchaos.model.part import Rule
+from raftchaos.model.part import Constraint
 
-_FAULT_CLOCK_OFFSET: Final = 3.2e9  # About a hundred years.
+_MAX_OFFSET_SECONDS: Final = 3.2e9  # About a hundred years.
 
 
 class ClockOffsetParameters(FaultParameters):
@@ -23,8 +23,8 @@ class ClockOffsetParameters(FaultParameters):
     ]
     offset_seconds: Annotated[
         float,
-        Meta(ge=-_FAULT_CLOCK_OFFSET, le=_FAULT_CLOCK_OFFSET),
-        Rule(bool, "an offset other than 0, or nothing would be wrong"),
+        Meta(ge=-_MAX_OFFSET_SECONDS, le=_MAX_OFFSET_SECONDS),
+        Constraint(bool, "an offset other than 0, or nothing would be wrong"),
         "How far its clock is ahead, in seconds, negative for behind; default 3600.",
     ] = 3600.0
 
@@ -34,9 +34,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=ClockOffsetParameters,
     summary="an allowed command runs with its clock ahead or behind",
-    shows="wrong",
+    symptom="wrong",
     needs=("faketime",),
     revert_seconds=1.4,
-    deed="while its clock was wrong",
+    activity_phrase="while its clock was wrong",
     example={"command": ["checkout"], "offsetSeconds": 3600},
 )

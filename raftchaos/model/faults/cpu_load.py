@@ -7,9 +7,9 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos.model.parameters import FaultParameters, FaultType
-from raftchaos.model.values import SomePercent
+from raftchaos.model.values import PositivePercent
 
-_FAULT_WORKERS: Final = 256
+_MAX_WORKERS: Final = 256
 
 
 class CpuLoadParameters(FaultParameters):
@@ -19,13 +19,15 @@ class CpuLoadParameters(FaultParameters):
     the time that the container's limits allow.
     """
 
-    in_pods = True
+    supports_pods = True
 
     workers: Annotated[
-        Annotated[int, Meta(ge=1, le=_FAULT_WORKERS)] | None,
+        Annotated[int, Meta(ge=1, le=_MAX_WORKERS)] | None,
         "Number of busy processes, each using at most one CPU; if omitted, one for each CPU of the peer.",
     ] = None
-    percent: Annotated[SomePercent, "Share of the time that each is busy, above 0, at most 100; default 100."] = 100.0
+    percent: Annotated[PositivePercent, "Share of the time that each is busy, above 0, at most 100; default 100."] = (
+        100.0
+    )
 
 
 FAULT = FaultType(
@@ -33,7 +35,7 @@ FAULT = FaultType(
     kind="continuous",
     parameters=CpuLoadParameters,
     summary="CPUs are kept busy, as by a noisy neighbour",
-    shows="overloaded",
+    symptom="overloaded",
     revert_seconds=1.5,
-    deed="while it was to be loaded",
+    activity_phrase="while it was to be loaded",
 )

@@ -11,10 +11,10 @@ from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.values import Name
 
-_PLUGIN_ARGUMENTS: Final = 32
-_PLUGIN_ARGUMENT: Final = 1024
+_MAX_ARGUMENTS: Final = 32
+_MAX_ARGUMENT_LENGTH: Final = 1024
 
-Argument = Annotated[str, Meta(max_length=_PLUGIN_ARGUMENT)] | bool | int | float
+Argument = Annotated[str, Meta(max_length=_MAX_ARGUMENT_LENGTH)] | bool | int | float
 
 
 class CustomParameters(FaultParameters):
@@ -25,8 +25,8 @@ class CustomParameters(FaultParameters):
 
     plugin: Annotated[Name, "Name of a folder in the peer's --plugins folder, with `inject` and `revert`."]
     arguments: Annotated[
-        dict[Annotated[str, Meta(min_length=1, max_length=limits.NAME)], Annotated[Argument, SECRET]],
-        Meta(max_length=_PLUGIN_ARGUMENTS),
+        dict[Annotated[str, Meta(min_length=1, max_length=limits.MAX_NAME_LENGTH)], Annotated[Argument, SECRET]],
+        Meta(max_length=_MAX_ARGUMENTS),
         "Values that both executables get as JSON in RAFTCHAOS_ARGUMENTS: strings, numbers or booleans.",
     ] = {}
 
@@ -38,6 +38,6 @@ FAULT = FaultType(
     summary="your own executables inject and revert the fault",
     needs=("plugins",),
     revert_seconds=1.5,
-    deed="while its plug-in was active",
+    activity_phrase="while its plug-in was active",
     example={"plugin": "maintenance-page"},
 )

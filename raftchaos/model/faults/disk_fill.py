@@ -8,33 +8,33 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.parameters import FaultParameters, FaultType
-from raftchaos.model.parameters.selection import AbsolutePath, Room
-from raftchaos.model.values import SomePercent
+from raftchaos.model.parameters.selection import AbsolutePath, ConsumedBytes
+from raftchaos.model.values import PositivePercent
 from raftchaos.model.violations import FieldConflict, Violation
 
-_FAULT_DISK_FLOOR: Final = 16 * 1024 * 1024
-_FAULT_DISK_LEFT: Final = 64 * 1024 * 1024
+_MIN_FREE_BYTES: Final = 16 * 1024 * 1024
+_DEFAULT_FREE_BYTES: Final = 64 * 1024 * 1024
 
 
 class DiskFillParameters(FaultParameters):
     """Fills a file system with a single file, which is removed when the fault is reverted."""
 
-    in_pods = True
+    supports_pods = True
 
     path: Annotated[
         AbsolutePath, "A folder on the file system to fill; the file is written there. In a pod, the path of a volume."
     ]
-    bytes: Annotated[Room | None, "Bytes to fill at most, at least 1 MiB; 1 GiB unless this or percent is given."] = (
-        None
-    )
+    bytes: Annotated[
+        ConsumedBytes | None, "Bytes to fill at most, at least 1 MiB; 1 GiB unless this or percent is given."
+    ] = None
     percent: Annotated[
-        SomePercent | None, "Fills the file system until `df` shows this part of it as used, in percent."
+        PositivePercent | None, "Fills the file system until `df` shows this part of it as used, in percent."
     ] = None
     leave_free_bytes: Annotated[
         int,
-        Meta(ge=_FAULT_DISK_FLOOR, le=limits.FAULT_SPACE),
+        Meta(ge=_MIN_FREE_BYTES, le=limits.MAX_FAULT_SPACE_BYTES),
         "Space that the fault always leaves free, in bytes, at least 16 MiB; default 64 MiB.",
-    ] = _FAULT_DISK_LEFT
+    ] = _DEFAULT_FREE_BYTES
 
     def validate(self) -> Violation | None:
         if self.bytes is not None and self.percent is not None:
@@ -47,8 +47,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=DiskFillParameters,
     summary="a file system is filled, down to a floor; that of / or of the peer only if selfHarm is disarmed",
-    shows="overloaded",
+    symptom="overloaded",
     revert_seconds=1.5,
-    deed="while it was to be filled",
+    activity_phrase="while it was to be filled",
     example={"path": "/var/lib/checkout"},
 )

@@ -9,20 +9,20 @@ from msgspec import Meta
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.parameters.selection import AbsolutePath
 
-_FAULT_IO_WORKERS: Final = 32
+_MAX_WORKERS: Final = 32
 
 
 class DiskIoLoadParameters(FaultParameters):
     """Writes, syncs and reads temporary files in worker processes. The files are removed afterward."""
 
-    in_pods = True
+    supports_pods = True
 
     path: Annotated[
         AbsolutePath, "A folder on the disk to load; the files are written there. In a pod, the path of a volume."
     ]
     workers: Annotated[
         int,
-        Meta(ge=1, le=_FAULT_IO_WORKERS),
+        Meta(ge=1, le=_MAX_WORKERS),
         "Number of writing processes, each with a file of at most 64 MiB; default 1.",
     ] = 1
 
@@ -32,8 +32,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=DiskIoLoadParameters,
     summary="a disk is kept busy with writes, syncs and reads",
-    shows="overloaded",
+    symptom="overloaded",
     revert_seconds=1.5,
-    deed="while it was to be loaded",
+    activity_phrase="while it was to be loaded",
     example={"path": "/var/lib/checkout"},
 )

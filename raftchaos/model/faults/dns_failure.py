@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import Hosts, NamespaceParameters
-from raftchaos.model.values import SomePercent
+from raftchaos.model.values import PositivePercent
 
 
 class DnsFailureParameters(NamespaceParameters):
@@ -23,9 +23,9 @@ class DnsFailureParameters(NamespaceParameters):
         Hosts | None,
         "Name servers: an IP address, a network, or a list; if omitted, all of them, those on loopback too.",
     ] = None
-    percent: Annotated[SomePercent, "Share of the packets that are affected, above 0, at most 100; default 100."] = (
-        100.0
-    )
+    percent: Annotated[
+        PositivePercent, "Share of the packets that are affected, above 0, at most 100; default 100."
+    ] = 100.0
 
     @property
     def remote_hosts(self) -> list[str] | None:
@@ -42,9 +42,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=DnsFailureParameters,
     summary="DNS lookups fail: name servers do not answer, or refuse",
-    shows="down",
+    symptom="down",
     needs=("netAdmin", "nftables"),
     revert_seconds=1.0,
-    deed="while names could not be looked up",
+    activity_phrase="while names could not be looked up",
     example={"mode": "timeout"},
 )

@@ -6,11 +6,11 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.model.parameters import FaultType, Pulses
+from raftchaos.model.parameters import FaultType, PulseParameter
 from raftchaos.model.parameters.selection import ProcessSelection
 from raftchaos.model.violations import FieldConflict, Violation
 
-_FAULT_DESCRIPTORS: Final = 1_000_000
+_MAX_DESCRIPTORS: Final = 1_000_000
 
 
 class FileDescriptorsParameters(ProcessSelection):
@@ -18,17 +18,17 @@ class FileDescriptorsParameters(ProcessSelection):
 
     leave: Annotated[
         int,
-        Meta(ge=0, le=_FAULT_DESCRIPTORS),
+        Meta(ge=0, le=_MAX_DESCRIPTORS),
         "How many more files each selected process may open (its soft limit); default 0.",
     ] = 0
     count: Annotated[
-        Annotated[int, Meta(ge=1, le=_FAULT_DESCRIPTORS)] | None,
+        Annotated[int, Meta(ge=1, le=_MAX_DESCRIPTORS)] | None,
         "Instead of processes: how many of the host's file descriptors to hold.",
     ] = None
-    pulse: Pulses = None
+    pulse: PulseParameter = None
 
     def validate(self) -> Violation | None:
-        if (self.count is not None) is self.selects:
+        if (self.count is not None) is self.has_selector:
             return FieldConflict("either count, or pidFile, name, commandLine, port or container")
         return super().validate()
 
@@ -38,8 +38,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=FileDescriptorsParameters,
     summary="processes cannot open more files or connections, or the host runs low on file descriptors",
-    shows="overloaded",
+    symptom="overloaded",
     revert_seconds=1.5,
-    deed="while its files were to be limited",
+    activity_phrase="while its files were to be limited",
     example={"name": "checkout*"},
 )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Annotated
 
 from raftchaos.model.parameters import FaultParameters, FaultType
-from raftchaos.model.parameters.selection import Room
-from raftchaos.model.values import SomePercent
+from raftchaos.model.parameters.selection import ConsumedBytes
+from raftchaos.model.values import PositivePercent
 from raftchaos.model.violations import FieldConflict, Violation
 
 
@@ -17,11 +17,11 @@ class MemoryPressureParameters(FaultParameters):
     stays available.
     """
 
-    in_pods = True
+    supports_pods = True
 
-    bytes: Annotated[Room | None, "How many bytes are held, at least 1 MiB."] = None
+    bytes: Annotated[ConsumedBytes | None, "How many bytes are held, at least 1 MiB."] = None
     percent: Annotated[
-        SomePercent | None,
+        PositivePercent | None,
         "How much is held in percent of the machine's memory, or of the nearest limit of a control group that the "
         "peer is in, above 0, at most 100; less where others use the rest.",
     ] = None
@@ -37,8 +37,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=MemoryPressureParameters,
     summary="memory is used up, down to a floor that keeps the host alive",
-    shows="overloaded",
+    symptom="overloaded",
     revert_seconds=1.5,
-    deed="while it was to be held",
+    activity_phrase="while it was to be held",
     example={"percent": 50},
 )

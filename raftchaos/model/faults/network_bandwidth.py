@@ -9,7 +9,7 @@ from msgspec import Meta
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import Direction, NetworkParameters
 
-_FAULT_RATE_KB: Final = 10_000_000.0  # 80 Gbit/s
+_MAX_KILOBYTES_PER_SECOND: Final = 10_000_000.0  # 80 Gbit/s
 
 
 class NetworkBandwidthParameters(NetworkParameters):
@@ -17,7 +17,7 @@ class NetworkBandwidthParameters(NetworkParameters):
 
     kilobytes_per_second: Annotated[
         float,
-        Meta(ge=1, le=_FAULT_RATE_KB),
+        Meta(ge=1, le=_MAX_KILOBYTES_PER_SECOND),
         "The rate of each interface and direction, all headers counted, in kilobytes (1000 bytes) per second, 1 "
         "to 10000000; default 64.",
     ] = 64.0
@@ -31,9 +31,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=NetworkBandwidthParameters,
     summary="traffic to and from hosts is limited to a rate",
-    shows="slow",
+    symptom="slow",
     needs=("netAdmin", "nftables", "trafficControl"),
     revert_seconds=1.4,
-    deed="while its link was slow",
+    activity_phrase="while its link was slow",
     example={"ports": 5432, "kilobytesPerSecond": 64},
 )

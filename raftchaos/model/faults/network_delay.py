@@ -1,4 +1,4 @@
-"""The `network_delay` fault: the node's outgoing packets are delayed, duplicated, reordered or corrupted."""
+"""The `netem_parameters` fault: the node's outgoing packets are delayed, duplicated, reordered or corrupted."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=NetworkDelayParameters,
     summary="packets to hosts are delayed, duplicated, reordered or corrupted",
-    shows="slow",
+    symptom="slow",
     needs=("netAdmin", "nftables", "netem"),
     revert_seconds=1.4,
-    deed="while its packets were late",
+    activity_phrase="while its packets were late",
     example={"ports": 5432, "delayMs": 100},
 )

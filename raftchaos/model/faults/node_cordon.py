@@ -8,7 +8,7 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 class NodeCordonParameters(FaultParameters):
     """Marks the node as unschedulable. If the targets are pods, the nodes on which they run are marked."""
 
-    in_pods = True
+    supports_pods = True
 
 
 FAULT = FaultType(
@@ -16,8 +16,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=NodeCordonParameters,
     summary="a Kubernetes node gets no new pods",
-    shows="down",
+    symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    deed="while it was to be cordoned",
+    activity_phrase="while it was to be cordoned",
 )

@@ -11,7 +11,7 @@ class NodeDrainParameters(FaultParameters):
     Pods of DaemonSets and pods in `kube-system` are not evicted.
     """
 
-    in_pods = True
+    supports_pods = True
 
 
 FAULT = FaultType(
@@ -19,8 +19,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=NodeDrainParameters,
     summary="a Kubernetes node gets no new pods, and its pods are evicted",
-    shows="down",
+    symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    deed="while it was to be drained",
+    activity_phrase="while it was to be drained",
 )

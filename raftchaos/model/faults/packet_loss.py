@@ -6,13 +6,15 @@ from typing import Annotated
 
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import Direction, NetworkParameters
-from raftchaos.model.values import SomePercent
+from raftchaos.model.values import PositivePercent
 
 
 class PacketLossParameters(NetworkParameters):
     """Drops each packet at random, independently of the packets before it."""
 
-    percent: Annotated[SomePercent, "Share of the packets that are dropped, above 0, at most 100; default 10."] = 10.0
+    percent: Annotated[PositivePercent, "Share of the packets that are dropped, above 0, at most 100; default 10."] = (
+        10.0
+    )
     direction: Annotated[
         Direction, "Which packets are lost: both (the default), incoming (to this node), or outgoing (to the hosts)."
     ] = "both"
@@ -23,9 +25,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=PacketLossParameters,
     summary="a share of the packets to and from hosts is dropped",
-    shows="down",
+    symptom="down",
     needs=("netAdmin", "nftables"),
     revert_seconds=1.0,
-    deed="while it lost packets",
+    activity_phrase="while it lost packets",
     example={"hosts": "10.1.0.0/16", "percent": 10},
 )

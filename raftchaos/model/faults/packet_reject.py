@@ -35,9 +35,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=PacketRejectParameters,
     summary="packets to and from hosts are refused with a TCP reset or an ICMP message",
-    shows="down",
+    symptom="down",
     needs=("netAdmin", "nftables"),
     revert_seconds=1.0,
-    deed="while it refused packets",
+    activity_phrase="while it refused packets",
     example={"ports": 5432},
 )

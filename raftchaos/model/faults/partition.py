@@ -21,9 +21,9 @@ FAULT = FaultType(
     kind="continuous",
     parameters=PartitionParameters,
     summary="packets to and from hosts are dropped, both ways or one",
-    shows="down",
+    symptom="down",
     needs=("netAdmin", "nftables"),
     revert_seconds=1.0,
-    deed="while it was cut off",
+    activity_phrase="while it was cut off",
     example={"hosts": "10.1.0.0/16"},
 )

@@ -8,8 +8,8 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 class PodFailureParameters(FaultParameters):
     """Replaces the containers' images with one that does not exist, so that they stop and the pod is not ready."""
 
-    in_pods = True
-    only_in_pods = True
+    supports_pods = True
+    requires_pods = True
 
 
 FAULT = FaultType(
@@ -17,8 +17,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=PodFailureParameters,
     summary="pods stop running without being deleted",
-    shows="down",
+    symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    deed="while it was to be down",
+    activity_phrase="while it was to be down",
 )

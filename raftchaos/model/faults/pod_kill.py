@@ -12,8 +12,8 @@ from raftchaos.model.parameters import FaultType, OneShotParameters
 class PodKillParameters(OneShotParameters):
     """Deletes the pods; their controller creates new ones."""
 
-    in_pods = True
-    only_in_pods = True
+    supports_pods = True
+    requires_pods = True
 
     grace_seconds: Annotated[
         Annotated[int, Meta(ge=0, le=3600)] | None,
@@ -26,8 +26,8 @@ FAULT = FaultType(
     kind="oneShot",
     parameters=PodKillParameters,
     summary="pods are deleted, once or repeatedly",
-    shows="down",
+    symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    deed="when it was to be deleted",
+    activity_phrase="when it was to be deleted",
 )

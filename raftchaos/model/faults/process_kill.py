@@ -7,9 +7,9 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.parameters import FaultType, Repetitions
-from raftchaos.model.parameters.selection import SelectedProcesses
-from raftchaos.model.part import Checked, Written
+from raftchaos.model.parameters import EveryParameter, FaultType
+from raftchaos.model.parameters.selection import RequiredProcessSelection
+from raftchaos.model.part import Shorthand, Validator
 from raftchaos.model.violations import InvalidValue, Violation
 
 SIGNALS: Final = (
@@ -42,30 +42,33 @@ SIGNALS: Final = (
     "SIGSYS",
 )
 """Every signal in signal(7) except those that stop a process, which would have to be continued afterward."""
-_STOPPING: Final = ("SIGSTOP", "SIGTSTP", "SIGTTIN", "SIGTTOU")
+_STOP_SIGNALS: Final = ("SIGSTOP", "SIGTSTP", "SIGTTIN", "SIGTTOU")
 
 
-def _with_sig(name: Any) -> Any:
+def _add_sig_prefix(name: Any) -> Any:
     return name if not isinstance(name, str) or name.startswith("SIG") else f"SIG{name}"
 
 
-def _signal(name: str) -> Violation | None:
-    if name in _STOPPING:
+def _validate_signal(name: str) -> Violation | None:
+    if name in _STOP_SIGNALS:
         return InvalidValue("a signal that stops no process; the fault process_pause stops and continues")
     return None if name in SIGNALS else InvalidValue("the name of a signal, such as SIGTERM or HUP")
 
 
-class ProcessKillParameters(SelectedProcesses):
+class ProcessKillParameters(RequiredProcessSelection):
     """Sends a signal to processes, once or repeatedly."""
 
     signal: Annotated[
-        str, Written(_with_sig), Checked(_signal), "The signal's name, with or without SIG; default SIGKILL."
+        str,
+        Shorthand(_add_sig_prefix),
+        Validator(_validate_signal),
+        "The signal's name, with or without SIG; default SIGKILL.",
     ] = "SIGKILL"
     count: Annotated[
-        Annotated[int, Meta(ge=1, le=limits.RUN_TARGETS)] | None,
+        Annotated[int, Meta(ge=1, le=limits.MAX_RUN_TARGETS)] | None,
         "How many of the processes are signalled each time, drawn by the task's seed; if omitted, all.",
     ] = None
-    every: Repetitions = None
+    every: EveryParameter = None
 
 
 FAULT = FaultType(
@@ -73,8 +76,8 @@ FAULT = FaultType(
     kind="oneShot",
     parameters=ProcessKillParameters,
     summary="processes are sent a signal, once or repeatedly",
-    shows="down",
+    symptom="down",
     revert_seconds=0.5,
-    deed="when it was to be signalled",
+    activity_phrase="when it was to be signalled",
     example={"name": "checkout*"},
 )

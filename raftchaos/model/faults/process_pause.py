@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from raftchaos.model.parameters import FaultType, Pulses
-from raftchaos.model.parameters.selection import SelectedProcesses
+from raftchaos.model.parameters import FaultType, PulseParameter
+from raftchaos.model.parameters.selection import RequiredProcessSelection
 
 
-class ProcessPauseParameters(SelectedProcesses):
+class ProcessPauseParameters(RequiredProcessSelection):
     """Stops processes with SIGSTOP. They keep their memory, files and connections, but do not respond."""
 
-    pulse: Pulses = None
+    pulse: PulseParameter = None
 
 
 FAULT = FaultType(
@@ -17,8 +17,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=ProcessPauseParameters,
     summary="processes are frozen with their connections open, and continue afterwards",
-    shows="slow",
+    symptom="slow",
     revert_seconds=0.5,
-    deed="while it was to be paused",
+    activity_phrase="while it was to be paused",
     example={"name": "checkout*"},
 )

@@ -7,23 +7,25 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.model.parameters import FaultType, Repetitions
+from raftchaos.model.parameters import EveryParameter, FaultType
 from raftchaos.model.parameters.command import Command
 from raftchaos.model.parameters.selection import SELECTION_RULE, ProcessSelection
-from raftchaos.model.part import Rule
+from raftchaos.model.part import Constraint
 from raftchaos.model.violations import FieldConflict, Violation
 
-_UNIT: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
+_UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
 
 
 class ProcessRestartParameters(ProcessSelection):
     """Restarts a systemd unit, or runs a command that restarts the selected processes."""
 
-    in_pods = False
+    supports_pods = False
 
     unit: Annotated[
         Annotated[
-            str, Meta(max_length=255), Rule(_UNIT.fullmatch, "the full name of a systemd unit, such as nginx.service")
+            str,
+            Meta(max_length=255),
+            Constraint(_UNIT_NAME.fullmatch, "the full name of a systemd unit, such as nginx.service"),
         ]
         | None,
         "A systemd unit with its suffix, e.g. nginx.service; needs systemd.",
@@ -33,14 +35,14 @@ class ProcessRestartParameters(ProcessSelection):
         "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
         "shell. Select the restarted processes too, so that they can be counted.",
     ] = None
-    every: Repetitions = None
+    every: EveryParameter = None
 
     def validate(self) -> Violation | None:
         if (self.unit is None) is (self.command is None):
             return FieldConflict("either unit (a systemd unit) or command")
-        if self.unit is not None and self.selects:
+        if self.unit is not None and self.has_selector:
             return FieldConflict("a unit alone: it names its processes itself")
-        if self.command is not None and not self.selects:
+        if self.command is not None and not self.has_selector:
             return FieldConflict(f"the command together with {SELECTION_RULE}")
         return super().validate()
 
@@ -50,8 +52,8 @@ FAULT = FaultType(
     kind="oneShot",
     parameters=ProcessRestartParameters,
     summary="a service is restarted, by systemd or by an allowed command",
-    shows="down",
+    symptom="down",
     revert_seconds=1.5,
-    deed="when it was to be restarted",
+    activity_phrase="when it was to be restarted",
     example={"unit": "checkout.service"},
 )

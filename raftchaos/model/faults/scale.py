@@ -13,12 +13,12 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 class ScaleParameters(FaultParameters):
     """Changes the number of replicas of the Deployment or StatefulSet that owns the selected pods."""
 
-    in_pods = True
-    only_in_pods = True
-    of_makers = True
+    supports_pods = True
+    requires_pods = True
+    targets_controllers = True
 
     replicas: Annotated[
-        int, Meta(ge=0, le=limits.PODS), "Number of replicas while the fault is active, 0 to 100; default 0."
+        int, Meta(ge=0, le=limits.MAX_STEP_PODS), "Number of replicas while the fault is active, 0 to 100; default 0."
     ] = 0
 
 
@@ -27,8 +27,8 @@ FAULT = FaultType(
     kind="continuous",
     parameters=ScaleParameters,
     summary="a Deployment or StatefulSet has fewer pods, or more",
-    shows="down",
+    symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    deed="while it was to be scaled",
+    activity_phrase="while it was to be scaled",
 )

@@ -12,36 +12,36 @@ from typing import Annotated, Any, ClassVar, Final, Literal
 from msgspec import Meta, Struct, field
 
 from raftchaos import limits
-from raftchaos.model.part import Part, words_of
+from raftchaos.model.part import SpecModel, document_keys
 from raftchaos.model.violations import FieldConflict, Violation
 
-_RHYTHM_SHORTEST: Final = 0.1
+_MIN_INTERVAL_SECONDS: Final = 0.1
 """The shortest pulse or repetition interval. It is limited because every injection locks the undo journal."""
-_Span = Annotated[float, Meta(ge=_RHYTHM_SHORTEST, le=limits.STEP_DURATION)]
+_IntervalSeconds = Annotated[float, Meta(ge=_MIN_INTERVAL_SECONDS, le=limits.MAX_STEP_DURATION)]
 
 
-class Pulse(Part):
+class Pulse(SpecModel):
     """Switches a continuous fault on and off.
 
     Clients tend to give up when errors are constant, whereas a flapping fault exposes retry storms. A pulsing fault is
     still one run with one undo record, and the run stays active for the whole step, including the dormant periods.
     """
 
-    active_seconds: Annotated[_Span, "How long the fault is active each time, in seconds, 0.1 to a day."]
-    dormant_seconds: Annotated[_Span, "How long it is inactive in between, in seconds, 0.1 to a day."]
+    active_seconds: Annotated[_IntervalSeconds, "How long the fault is active each time, in seconds, 0.1 to a day."]
+    dormant_seconds: Annotated[_IntervalSeconds, "How long it is inactive in between, in seconds, 0.1 to a day."]
     initial_delay_seconds: Annotated[
         float,
-        Meta(ge=0, le=limits.STEP_DURATION),
+        Meta(ge=0, le=limits.MAX_STEP_DURATION),
         "How long the run is active before the fault is active for the first time; default 0.",
     ] = 0.0
 
 
-class Every(Part):
+class Every(SpecModel):
     """Repeats a one-shot fault for as long as its step lasts. The first injection is immediate."""
 
-    seconds: Annotated[_Span | None, "A fixed interval, in seconds, 0.1 to a day."] = None
+    seconds: Annotated[_IntervalSeconds | None, "A fixed interval, in seconds, 0.1 to a day."] = None
     mean_seconds: Annotated[
-        _Span | None,
+        _IntervalSeconds | None,
         "Intervals drawn at random with this mean (a Poisson process of the task's seed), in seconds, 0.1 to a day.",
     ] = None
 
@@ -51,29 +51,29 @@ class Every(Part):
         return None
 
 
-class Parameters(Part):
+class Parameters(SpecModel):
     """The parameters of any fault.
 
     Names are in camelCase and include their unit. Values are never converted, so "5" is not a number.
     """
 
-    in_pods: ClassVar[bool] = False
+    supports_pods: ClassVar[bool] = False
     """Whether the fault can target Kubernetes pods."""
-    only_in_pods: ClassVar[bool] = False
+    requires_pods: ClassVar[bool] = False
     """Whether the fault can target nothing but pods."""
-    of_makers: ClassVar[bool] = False
+    targets_controllers: ClassVar[bool] = False
     """Whether the fault acts on the controllers of the pods, such as their Deployments.
 
     If so, only one pod of each controller is selected. Otherwise, several nodes would inject the same fault.
     """
 
     @classmethod
-    def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
         """Return a scenario's parameters overridden by those of a step. Both use the names in documents."""
         return {**defaults, **overrides}
 
     @classmethod
-    def all_inside(cls, parameters: dict[str, Any]) -> dict[str, Any]:
+    def with_pod_defaults(cls, parameters: dict[str, Any]) -> dict[str, Any]:
         """Return the parameters with the defaults that make the fault affect everything in a pod.
 
         The parameters use the names in documents. A narrower selection that they already contain is kept.
@@ -83,17 +83,17 @@ class Parameters(Part):
     @classmethod
     def field_names(cls) -> list[str]:
         """Return the parameter names that documents use, in declaration order but with `pulse` and `every` last."""
-        return sorted(words_of(cls), key=lambda name: name in SHARED)
+        return sorted(document_keys(cls), key=lambda name: name in TIMING_PARAMETERS)
 
 
-Pulses = Annotated[
+PulseParameter = Annotated[
     Pulse | None,
     "Activates the fault in pulses: {activeSeconds, dormantSeconds, initialDelaySeconds}; if omitted, it is "
     "always active.",
 ]
 """The parameter `pulse` of every continuous fault."""
 
-Repetitions = Annotated[
+EveryParameter = Annotated[
     Every | None,
     "Repeats it while the step lasts: {seconds} for a fixed interval, {meanSeconds} for random ones; if "
     "omitted, it is done once, and the step ends when its targets serve again.",
@@ -104,23 +104,23 @@ Repetitions = Annotated[
 class FaultParameters(Parameters):
     """The parameters of a continuous fault."""
 
-    pulse: Pulses = None
+    pulse: PulseParameter = None
 
 
 class OneShotParameters(Parameters):
     """The parameters of a one-shot fault."""
 
-    every: Repetitions = None
+    every: EveryParameter = None
 
 
-SHARED: Final = ("pulse", "every")
+TIMING_PARAMETERS: Final = ("pulse", "every")
 """The parameters that determine when a fault is active, rather than what it does."""
 
-WHERE: Final = ("namespace", "container", "pidFile", "proxy")
+LOCATION_PARAMETERS: Final = ("namespace", "container", "pidFile", "proxy")
 """The parameters that locate a target on a node. A fault in a pod has none of them."""
 
 ParametersClass = type[Parameters]
-Shows = Literal["slow", "down", "wrong", "overloaded", "other"]
+Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]
 """The way in which the users of a service notice a fault."""
 
 
@@ -135,7 +135,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     """
     parameters: ParametersClass
     summary: str
-    shows: Shows = "other"
+    symptom: Symptom = "other"
     """The symptom that users notice. Lists of faults are grouped by it."""
     needs: tuple[str, ...] = ()
     """The capabilities that a node must have, by their names in `raftchaos.faults.needs`."""
@@ -143,7 +143,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float
     """The longest time that a revert takes. With the delays that `limits` allows, it fits in `limits.REVERT`."""
-    deed: str = "under the fault"
+    activity_phrase: str = "under the fault"
     """The end of a sentence such as "no request reached proxy payments *while it was slowed*"."""
     example: Mapping[str, Any] = field(default_factory=dict)
     """The smallest useful set of parameters, by their names in documents."""

@@ -9,11 +9,11 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.hiding import SECRET_ARGUMENTS
 from raftchaos.model.names import COMMAND_RULE, is_command
-from raftchaos.model.part import Rule
+from raftchaos.model.part import Constraint
 
 Command = Annotated[
-    list[Annotated[str, Meta(max_length=limits.FAULT_PATH)]],
+    list[Annotated[str, Meta(max_length=limits.MAX_PATH_LENGTH)]],
     Meta(min_length=1, max_length=32),
-    Rule(is_command, COMMAND_RULE),
+    Constraint(is_command, COMMAND_RULE),
     SECRET_ARGUMENTS,
 ]

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from raftchaos.model.parameters import FaultParameters
 from raftchaos.model.parameters.selection import Word
-from raftchaos.model.part import ONE_OR_MORE, Checked, Expected, Part, Rule
+from raftchaos.model.part import ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, Validator
 from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 
-_FAULT_HOSTS: Final = 64  # Addresses, networks and names in one fault.
-_FAULT_PORTS: Final = 64  # Ports and port ranges in one fault.
-_FAULT_PID: Final = 2**22  # Linux's PID_MAX_LIMIT.
+_MAX_HOSTS: Final = 64  # Addresses, networks and names in one fault.
+_MAX_PORTS: Final = 64  # Ports and port ranges in one fault.
+_MAX_PID: Final = 2**22  # Linux's PID_MAX_LIMIT.
 
 HOST_RULE: Final = "an IP address, a network such as 10.1.0.0/16, or a host name"
 PORT_RULE: Final = "a port from 1 to 65535, or a range such as 8000-8010"
@@ -25,11 +25,11 @@ PORT_RULE: Final = "a port from 1 to 65535, or a range such as 8000-8010"
 _INTERFACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}")
 _NAMESPACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _HOST_NAME: Final = re.compile(r"(?=.{1,253}\Z)(?:[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\.)*[A-Za-z][A-Za-z0-9_-]{0,62}\.?")  # fmt: skip # noqa: E501
-_RANGE: Final = re.compile(r"(\d{1,5})-(\d{1,5})")
-_PORT_MAX: Final = 65_535
+_PORT_RANGE: Final = re.compile(r"(\d{1,5})-(\d{1,5})")
+_MAX_PORT: Final = 65_535
 
 
-def network_of(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
     """Parse an IP address or a CIDR network. Return None for a host name.
 
     Raises:
@@ -43,9 +43,9 @@ def network_of(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
     return ipaddress.ip_network(text)
 
 
-def _host(text: str) -> Violation | None:
+def _validate_host(text: str) -> Violation | None:
     with contextlib.suppress(ValueError):
-        network_of(text)
+        parse_network(text)
         return None
     if "%" in text:
         return InvalidValue(HOST_RULE)
@@ -59,54 +59,56 @@ def _host(text: str) -> Violation | None:
 
 def _is_port(value: int | str) -> bool:
     first, last = port_range(value)
-    return 1 <= first <= last <= _PORT_MAX
+    return 1 <= first <= last <= _MAX_PORT
 
 
 def port_range(value: int | str) -> tuple[int, int]:
     """Return the first and last port of a port or a port range, or (0, 0) if the value is neither."""
     if isinstance(value, int):
         return value, value
-    match = _RANGE.fullmatch(value)
+    match = _PORT_RANGE.fullmatch(value)
     return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
-Hosts = Annotated[list[Annotated[str, Checked(_host)]], Meta(min_length=1, max_length=_FAULT_HOSTS), ONE_OR_MORE]
+Hosts = Annotated[
+    list[Annotated[str, Validator(_validate_host)]], Meta(min_length=1, max_length=_MAX_HOSTS), ONE_OR_MORE
+]
 """One or more addresses, networks or host names. After validation, it is always a list."""
 
 Ports = Annotated[
-    list[Annotated[int | str, Rule(_is_port, PORT_RULE), Expected(PORT_RULE)]],
-    Meta(min_length=1, max_length=_FAULT_PORTS),
+    list[Annotated[int | str, Constraint(_is_port, PORT_RULE), ErrorMessage(PORT_RULE)]],
+    Meta(min_length=1, max_length=_MAX_PORTS),
     ONE_OR_MORE,
 ]
 """One or more ports or port ranges. After validation, it is always a list."""
 
 Interface = Annotated[
-    str, Rule(_INTERFACE.fullmatch, "the name of a network interface, such as eth0 (at most 15 characters)")
+    str, Constraint(_INTERFACE.fullmatch, "the name of a network interface, such as eth0 (at most 15 characters)")
 ]
 """The name of a network interface."""
 
 Direction = Literal["both", "incoming", "outgoing"]
 
 
-class Namespace(Part):
+class Namespace(SpecModel):
     """A network namespace on the node, identified by its name or by a process or container inside it."""
 
     name: Annotated[
-        Annotated[str, Rule(_NAMESPACE.fullmatch, "the name of a network namespace, as `ip netns list` shows it")]
+        Annotated[str, Constraint(_NAMESPACE.fullmatch, "the name of a network namespace, as `ip netns list` shows it")]
         | None,
         "Its name, as `ip netns list` shows it.",
     ] = None
     pid: Annotated[
-        Annotated[int, Meta(ge=1, le=_FAULT_PID)] | None, "A process that is in it, e.g. the first of a container."
+        Annotated[int, Meta(ge=1, le=_MAX_PID)] | None, "A process that is in it, e.g. the first of a container."
     ] = None
     container: Annotated[Word | None, "Name of a container on this host, or at least 12 characters of its id."] = None
 
     def validate(self) -> Violation | None:
-        if len(self.complete()) != 1:
+        if len(self.to_document()) != 1:
             return FieldConflict("one of name, pid and container")
         return super().validate()
 
-    def text(self) -> str:
+    def label(self) -> str:
         """Return a short label without spaces, such as `netns=blue` or `pid=42`."""
         return f"netns={self.name}" if self.name is not None else f"pid={self.pid}"
 
@@ -114,7 +116,7 @@ class Namespace(Part):
 class NamespaceParameters(FaultParameters):
     """The parameters of a fault in one network namespace, on one interface or on all except loopback."""
 
-    in_pods = True
+    supports_pods = True
 
     namespace: Annotated[
         Namespace | None,

@@ -13,28 +13,28 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters import FaultParameters, FaultType
-from raftchaos.model.part import INTERNAL, ONCE, ONE_OR_MORE, Part
+from raftchaos.model.part import INTERNAL, ONE_OR_MORE, UNIQUE_ITEMS, SpecModel
 from raftchaos.model.values import (
-    Called,
-    Client,
+    ByteCount,
+    CalledHost,
+    ClientKeySpec,
     Globs,
+    HeaderPatterns,
     Hosts,
-    MatchedTexts,
+    HttpTokens,
     Networks,
     Paths,
     Percent,
     Probability,
     ProxyName,
-    Statuses,
-    Tokens,
-    Traffic,
+    StatusPatterns,
 )
 from raftchaos.model.violations import FieldConflict, Violation
 
-_OF_CONNECTIONS: Final = ("client_address", "host")
+_CONNECTION_FIELDS: Final = ("client_address", "host")
 
 
-class ConnectionMatch(Part):
+class ConnectionMatch(SpecModel):
     """Selects connections. All fields must match; a list matches if any of its values does."""
 
     client_address: Annotated[Networks | None, "IP address or network (CIDR) of the client, or a list of them."] = None
@@ -45,30 +45,31 @@ class ConnectionMatch(Part):
     ] = None
 
     @property
-    def http(self) -> bool:
+    def needs_http(self) -> bool:
         """Whether any field is set that goes beyond the connection, so that requests must be parsed."""
-        return any(getattr(self, name) is not None for name in self.__struct_fields__ if name not in _OF_CONNECTIONS)
+        return any(getattr(self, name) is not None for name in self.__struct_fields__ if name not in _CONNECTION_FIELDS)
 
 
-class BodyRange(Part):
+class BodyRange(SpecModel):
     """A range of body sizes."""
 
-    min: Annotated[Traffic, "At least this many bytes; default 0."] = 0
-    max: Annotated[Traffic | None, "At most this many bytes; if omitted, any."] = None
+    min: Annotated[ByteCount, "At least this many bytes; default 0."] = 0
+    max: Annotated[ByteCount | None, "At most this many bytes; if omitted, any."] = None
 
 
 class RequestMatch(ConnectionMatch):
     """Selects requests. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
-    method: Annotated[Tokens | None, "Method of the request, e.g. GET, or a list."] = None
+    method: Annotated[HttpTokens | None, "Method of the request, e.g. GET, or a list."] = None
     path: Annotated[
         Paths | None, "Path of the request without its query, e.g. /api/*, or a list; * matches any characters."
     ] = None
     header: Annotated[
-        MatchedTexts | None, "Headers by name with the value that they must have, or a list; * matches any characters."
+        HeaderPatterns | None,
+        "Headers by name with the value that they must have, or a list; * matches any characters.",
     ] = None
     query: Annotated[
-        Annotated[dict[str, Annotated[Globs, SECRET]], Meta(max_length=limits.MATCH_VALUES)] | None,
+        Annotated[dict[str, Annotated[Globs, SECRET]], Meta(max_length=limits.MAX_MATCH_VALUES)] | None,
         "Parameters of the query by name with their value, or a list; * matches any characters.",
     ] = None
     body_bytes: Annotated[
@@ -81,23 +82,24 @@ class HttpMatch(RequestMatch):
     """Selects requests by their own properties and by the status of their responses."""
 
     status: Annotated[
-        Statuses | None, "Status of the service's response, as 200 or 5xx, or a list; the service has then seen it."
+        StatusPatterns | None,
+        "Status of the service's response, as 200 or 5xx, or a list; the service has then seen it.",
     ] = None
 
 
-class Sample(Part):
+class Sample(SpecModel):
     """A percentage of the users. A hash keyed with the task's seed selects the same users on every node."""
 
     percent: Annotated[Percent, "Size of the sample, in percent, 0 to 100."]
     by: Annotated[
-        Client,
+        ClientKeySpec,
         "What identifies a user: clientAddress (the default), connection, header:NAME, cookie:NAME, or trace: the "
         "trace id in `traceparent`, with which all faults of the same percent choose the same traces at every proxy. "
         "A request without that header or cookie is not in the sample.",
     ] = "clientAddress"
 
     @property
-    def http(self) -> bool:
+    def needs_http(self) -> bool:
         """Whether users are identified by something that only HTTP requests contain."""
         return self.by == "trace" or self.by.startswith(("header:", "cookie:"))
 
@@ -116,14 +118,14 @@ class ProxyParameters(FaultParameters):
     Here, `probability`, `match` and `sample` select connections. Subclasses redeclare them to select something else.
     """
 
-    in_pods = True
+    supports_pods = True
 
     proxy: Annotated[
-        Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.PROXIES), ONCE, ONE_OR_MORE] | None,
+        Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.MAX_PROXIES), UNIQUE_ITEMS, ONE_OR_MORE] | None,
         "Name of one of the node's proxies, or a list; if omitted, all proxies of the node.",
     ] = None
     calls: Annotated[
-        Called | None,
+        CalledHost | None,
         "In pods: the fault affects their TLS calls to this HOST or HOST:PORT (default 443), e.g. api.stripe.com; "
         "if omitted, their incoming calls.",
     ] = None
@@ -141,11 +143,11 @@ class ProxyParameters(FaultParameters):
     order: Annotated[int, INTERNAL] = 0
 
     @property
-    def needs_stand_in(self) -> bool:
+    def needs_issued_certificate(self) -> bool:
         """Whether the proxies must terminate TLS with certificates that the peer has issued."""
         return False
 
-    def proxies(self, available: list[str]) -> list[str]:
+    def target_proxies(self, available: list[str]) -> list[str]:
         """Return the names of the targeted proxies. The result includes named proxies that are not `available`."""
         return list(available) if self.proxy is None else list(self.proxy)
 
@@ -160,7 +162,7 @@ class ConnectionFaultParameters(ProxyParameters):
     ] = None
 
 
-class PickedRequestParameters(ProxyParameters):
+class RequestSelectionParameters(ProxyParameters):
     """The parameters of a fault that selects HTTP requests."""
 
     probability: Annotated[
@@ -178,7 +180,7 @@ class PickedRequestParameters(ProxyParameters):
     ] = None
 
 
-class RequestFaultParameters(PickedRequestParameters):
+class RequestFaultParameters(RequestSelectionParameters):
     """The parameters of a fault that affects HTTP requests without waiting for the service's response."""
 
     name_fault: Annotated[bool, "Whether the response header Raftchaos-Fault names the fault; default false."] = False
@@ -194,7 +196,7 @@ class ResponseFaultParameters(RequestFaultParameters):
     ] = None
 
 
-class EitherFaultParameters(ResponseFaultParameters):
+class ConnectionOrRequestParameters(ResponseFaultParameters):
     """The parameters of a fault that affects connections, or single requests if an HTTP-only field is set."""
 
     probability: Annotated[
@@ -203,12 +205,14 @@ class EitherFaultParameters(ResponseFaultParameters):
         "default 1; 0 affects none.",
     ] = 1.0
 
-    def asks_for_http(self) -> bool:
+    def needs_http(self) -> bool:
         """Return whether the matcher or the sample requires HTTP requests to be parsed."""
-        return (self.match is not None and self.match.http) or (self.sample is not None and self.sample.http)
+        return (self.match is not None and self.match.needs_http) or (
+            self.sample is not None and self.sample.needs_http
+        )
 
     def validate(self) -> Violation | None:
-        if self.name_fault and not self.asks_for_http():
+        if self.name_fault and not self.needs_http():
             return FieldConflict("nameFault together with a matcher of HTTP, as match: {path: /*}")
         return None
 

@@ -8,10 +8,10 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.parameters import Parameters
-from raftchaos.model.part import Rule
+from raftchaos.model.part import Constraint
 from raftchaos.model.violations import MissingField, Violation
 
-_FAULT_PATTERN: Final = 256
+_MAX_PATTERN_LENGTH: Final = 256
 
 SELECTORS: Final = {
     "pid_file": "pidFile",
@@ -24,7 +24,7 @@ SELECTORS: Final = {
 SELECTION_RULE: Final = "pidFile, name, commandLine, port or container, to say which processes are meant"
 
 
-def _is_path(text: str) -> bool:
+def _is_absolute_path(text: str) -> bool:
     return text.startswith("/") and "\0" not in text and ".." not in text.split("/")
 
 
@@ -36,17 +36,21 @@ def _is_word(text: str) -> bool:
     return text.isprintable() and not any(character.isspace() for character in text)
 
 
-AbsolutePath = Annotated[str, Meta(max_length=limits.FAULT_PATH), Rule(_is_path, "an absolute path without ..")]
+AbsolutePath = Annotated[
+    str, Meta(max_length=limits.MAX_PATH_LENGTH), Constraint(_is_absolute_path, "an absolute path without ..")
+]
 """An absolute path without `..` components."""
 Pattern = Annotated[
-    str, Meta(max_length=_FAULT_PATTERN), Rule(_is_pattern, "printable text, with * and ? as wildcards")
+    str, Meta(max_length=_MAX_PATTERN_LENGTH), Constraint(_is_pattern, "printable text, with * and ? as wildcards")
 ]
 """A shell-style pattern with `*`, `?` and `[...]`. It must match the whole text."""
-Word = Annotated[str, Meta(min_length=1, max_length=_FAULT_PATTERN), Rule(_is_word, "printable text without spaces")]
+Word = Annotated[
+    str, Meta(min_length=1, max_length=_MAX_PATTERN_LENGTH), Constraint(_is_word, "printable text without spaces")
+]
 """A printable name without whitespace."""
-Bytes = Annotated[int, Meta(ge=1, le=limits.FAULT_SPACE)]
+Bytes = Annotated[int, Meta(ge=1, le=limits.MAX_FAULT_SPACE_BYTES)]
 """A number of bytes, up to a pebibyte."""
-Room = Annotated[int, Meta(ge=2**20, le=limits.FAULT_SPACE)]
+ConsumedBytes = Annotated[int, Meta(ge=2**20, le=limits.MAX_FAULT_SPACE_BYTES)]
 """An amount of memory or disk space to use up, in bytes.
 
 The minimum is 1 MiB: a smaller amount has no noticeable effect, and a user who writes 512 probably means megabytes.
@@ -56,7 +60,7 @@ The minimum is 1 MiB: a smaller amount has no noticeable effect, and a user who 
 class ProcessSelection(Parameters):
     """Selects the processes of the node or pod that match all given fields."""
 
-    in_pods = True
+    supports_pods = True
 
     pid_file: Annotated[AbsolutePath | None, "A file that holds the process ID."] = None
     name: Annotated[
@@ -76,23 +80,23 @@ class ProcessSelection(Parameters):
     ] = None
 
     @classmethod
-    def all_inside(cls, parameters: dict[str, Any]) -> dict[str, Any]:
+    def with_pod_defaults(cls, parameters: dict[str, Any]) -> dict[str, Any]:
         """Select every process of the container, unless the parameters already select some."""
         return parameters if parameters.keys() & SELECTORS.values() else {"name": "*", **parameters}
 
     @property
-    def selects(self) -> bool:
+    def has_selector(self) -> bool:
         """Whether any field that selects processes is set."""
         return any(getattr(self, name) is not None for name in SELECTORS)
 
-    def text(self) -> str:
+    def label(self) -> str:
         """Return the selection as it appears in the name of a target, such as `name=nginx,port=80`."""
         selectors = ((document_name, getattr(self, name)) for name, document_name in SELECTORS.items())
         return ",".join(f"{name}={value}" for name, value in selectors if value is not None)
 
 
-class SelectedProcesses(ProcessSelection):
+class RequiredProcessSelection(ProcessSelection):
     """A process selection in which at least one field is required."""
 
     def validate(self) -> Violation | None:
-        return super().validate() if self.selects else MissingField(SELECTION_RULE)
+        return super().validate() if self.has_selector else MissingField(SELECTION_RULE)

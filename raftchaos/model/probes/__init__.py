@@ -30,7 +30,7 @@ ProbeName = Literal[
 PROBES: Final[tuple[str, ...]] = get_args(ProbeName)
 
 
-def declared(name: str) -> ProbeType:
+def probe_type(name: str) -> ProbeType:
     """Import and return the catalog entry of a probe type."""
     probe: ProbeType = import_module(f"{__name__}.{name}").PROBE
     return probe

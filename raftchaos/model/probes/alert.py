@@ -8,19 +8,19 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.part import ONE_OR_MORE
-from raftchaos.model.probes.base import AnswersExpected, ProbeType, ServerParameters, Text
+from raftchaos.model.probes.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
 from raftchaos.model.violations import MissingField, Violation
 
 
-class AlertParameters(ServerParameters):
+class AlertParameters(MonitoringServerParameters):
     """The alerts to watch. `url` is the address of the Prometheus or Alertmanager server."""
 
     names: Annotated[
-        Annotated[list[Text], Meta(min_length=1, max_length=limits.MATCH_VALUES), ONE_OR_MORE] | None,
+        Annotated[list[Text], Meta(min_length=1, max_length=limits.MAX_MATCH_VALUES), ONE_OR_MORE] | None,
         "Name of an alert, or a list. If Prometheus has no rule of that name, the probe is unknown.",
     ] = None
     labels: Annotated[
-        Annotated[dict[Text, Text], Meta(min_length=1, max_length=limits.MATCH_VALUES)] | None,
+        Annotated[dict[Text, Text], Meta(min_length=1, max_length=limits.MAX_MATCH_VALUES)] | None,
         "Only alerts with all these labels, such as {severity: critical}.",
     ] = None
 
@@ -32,7 +32,7 @@ class AlertParameters(ServerParameters):
         return None
 
 
-class AlertExpected(AnswersExpected):
+class AlertExpected(PolledExpected):
     """None of the alerts may be firing. Pending, silenced and inhibited alerts do not count.
 
     The result is unknown once an alert has been pending three times, or if Alertmanager considers an alert resolved

@@ -13,15 +13,15 @@ from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.errors import UsageError
 from raftchaos.model.hiding import SECRET_OR_NAME, SECRET_URL
-from raftchaos.model.part import Checked, Expected, Part, Rule, fields_of
-from raftchaos.model.values import HeaderValue, Token
+from raftchaos.model.part import Constraint, ErrorMessage, SpecModel, Validator, document_fields
+from raftchaos.model.values import HeaderValue, HttpToken
 from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
-from raftchaos.patterns import problem_of
+from raftchaos.patterns import validate_regex
 
 Share = Annotated[float, Meta(gt=0, lt=1)]
 """A fraction strictly between 0 and 1."""
 
-Latency = Annotated[float, Meta(gt=0, le=limits.FAULT_DELAY_MS)]
+Latency = Annotated[float, Meta(gt=0, le=limits.MAX_FAULT_DELAY_MS)]
 """A duration in milliseconds, above 0 and at most ten minutes."""
 
 
@@ -43,23 +43,23 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _regex(text: str) -> Violation | None:
-    problem = problem_of(text)
+def _validate_regex(text: str) -> Violation | None:
+    problem = validate_regex(text)
     return InvalidValue(f"an RE2 regular expression ({problem})") if problem else None
 
 
-def _is_path(text: str) -> bool:
+def _is_absolute_path(text: str) -> bool:
     return text.startswith("/") and text.isprintable() and ".." not in text.split("/")
 
 
-class Leads(NamedTuple):
+class ConnectsTo(NamedTuple):
     """An annotation for types whose values make a peer connect to a host. Each such host needs authorization."""
 
-    host: Callable[[str], str]
+    extract_host: Callable[[str], str]
     """The function that returns the host that a value names."""
 
 
-def hosts_in(annotation: Any, value: Any) -> Iterator[str]:
+def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
     """Yield every host to which a value makes a peer connect, searching nested values too.
 
     Args:
@@ -69,19 +69,19 @@ def hosts_in(annotation: Any, value: Any) -> Iterator[str]:
     if value is None:
         return
     type_arguments = get_args(annotation)
-    if marker := next((argument for argument in type_arguments if isinstance(argument, Leads)), None):
-        yield marker.host(value)
-    elif isinstance(annotation, type) and issubclass(annotation, Part) and isinstance(value, Mapping):
-        for field in fields_of(annotation):
-            yield from hosts_in(field.type, value.get(field.word))
+    if marker := next((argument for argument in type_arguments if isinstance(argument, ConnectsTo)), None):
+        yield marker.extract_host(value)
+    elif isinstance(annotation, type) and issubclass(annotation, SpecModel) and isinstance(value, Mapping):
+        for field in document_fields(annotation):
+            yield from find_hosts(field.type, value.get(field.key))
     elif get_origin(annotation) in (list, dict):
         if isinstance(value, Mapping | list):
             elements = value.values() if isinstance(value, Mapping) else value
             for element in elements:
-                yield from hosts_in(type_arguments[-1], element)
+                yield from find_hosts(type_arguments[-1], element)
     else:
         for argument in type_arguments:
-            yield from hosts_in(argument, value)
+            yield from find_hosts(argument, value)
 
 
 def _host_of_url(url: str) -> str:
@@ -91,59 +91,65 @@ def _host_of_url(url: str) -> str:
     return URL(url).raw_host or ""
 
 
-TO_URL: Final = Leads(_host_of_url)
+CONNECTS_TO_URL: Final = ConnectsTo(_host_of_url)
 
-Text = Annotated[str, Meta(min_length=1, max_length=limits.PROBE_TEXT)]
+Text = Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROBE_TEXT_LENGTH)]
 
 Url = Annotated[
     str,
-    Meta(max_length=limits.PROBE_TEXT),
-    Rule(is_url, "a URL, such as http://shop.example:8080/health"),
+    Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH),
+    Constraint(is_url, "a URL, such as http://shop.example:8080/health"),
     SECRET_URL,
-    TO_URL,
+    CONNECTS_TO_URL,
 ]
 """An HTTP or HTTPS URL."""
 
 Address = Annotated[
     str,
-    Rule(_is_address, "HOST:PORT, such as redis.example:6379 or [::1]:6379"),
-    Leads(lambda text: parse_address(text)[0]),
+    Constraint(_is_address, "HOST:PORT, such as redis.example:6379 or [::1]:6379"),
+    ConnectsTo(lambda text: parse_address(text)[0]),
 ]
 """The HOST:PORT address of a service."""
 
-Regex = Annotated[Text, Checked(_regex)]
+Regex = Annotated[Text, Validator(_validate_regex)]
 """A regular expression that may match anywhere in a text."""
 
-FilePath = Annotated[str, Meta(max_length=limits.FAULT_PATH), Rule(_is_path, "an absolute path without ..")]
+FilePath = Annotated[
+    str, Meta(max_length=limits.MAX_PATH_LENGTH), Constraint(_is_absolute_path, "an absolute path without ..")
+]
 """The absolute path of a file on the node that runs the probe."""
 
 
-class KeptSecret(Part):
+class SecretReference(SpecModel):
     """A reference to a secret file on the node that runs the probe. The secret never reaches the cluster or its log."""
 
     value_from: Annotated[
         str,
-        Rule(re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}").fullmatch, "the name of a file"),
+        Constraint(re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}").fullmatch, "the name of a file"),
         "Name of the file, in the folder of the host that the request is sent to.",
     ]
 
 
-AskedHeaders = Annotated[
+ProbeHeaders = Annotated[
     dict[
-        Token,
-        Annotated[HeaderValue | KeptSecret, Expected("visible ASCII characters, or {valueFrom: NAME}"), SECRET_OR_NAME],
+        HttpToken,
+        Annotated[
+            HeaderValue | SecretReference,
+            ErrorMessage("visible ASCII characters, or {valueFrom: NAME}"),
+            SECRET_OR_NAME,
+        ],
     ],
-    Meta(max_length=limits.MATCH_VALUES),
+    Meta(max_length=limits.MAX_MATCH_VALUES),
 ]
 """The headers of a probe's request. A value may be a credential or a reference to one."""
 
 
-class WebParameters(Part):
+class WebParameters(SpecModel):
     """The parameters of any probe that sends HTTP requests."""
 
     url: Annotated[Url, "URL, such as http://shop.example:8080/health; redirects are not followed."]
     headers: Annotated[
-        AskedHeaders | None,
+        ProbeHeaders | None,
         "Headers of the request by name; the value may be a secret of the peer that runs the probe, `{valueFrom: "
         "NAME}`.",
     ] = None
@@ -157,14 +163,14 @@ class WebParameters(Part):
     ] = None
 
     @property
-    def secret(self) -> bool:
+    def uses_secret(self) -> bool:
         """Whether any header refers to a secret file."""
-        return any(isinstance(value, KeptSecret) for value in (self.headers or {}).values())
+        return any(isinstance(value, SecretReference) for value in (self.headers or {}).values())
 
     def validate(self) -> Violation | None:
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
-        if not self.secret:
+        if not self.uses_secret:
             return None
         if any(name.lower() == "host" for name in self.headers or {}):
             return FieldConflict("no Host header together with a secret, which may be sent only to the host of the URL")
@@ -174,7 +180,7 @@ class WebParameters(Part):
         return None
 
 
-class ServerParameters(WebParameters):
+class MonitoringServerParameters(WebParameters):
     """The parameters of a probe that queries a monitoring server. The probe may reach only that server's API."""
 
     def validate(self) -> Violation | None:
@@ -185,21 +191,21 @@ class ServerParameters(WebParameters):
         return None
 
 
-ERROR_SHARE: Final = 0.05
+DEFAULT_ERROR_SHARE: Final = 0.05
 """The default share of the time during which a probe may fail."""
 
 
-class AnswersExpected(Part):
+class PolledExpected(SpecModel):
     """The expectations that all polled probes share."""
 
     error_share_below: Annotated[
         Share,
         "At most this share of the time may be bad, above 0 and below 1; default 0.05. One burst of "
         "`hiccupSeconds` does not count.",
-    ] = ERROR_SHARE
+    ] = DEFAULT_ERROR_SHARE
 
 
-class TextExpected(Part):
+class TextExpected(SpecModel):
     """The expected content of a text."""
 
     contains: Annotated[Text | None, "Text that it contains."] = None
@@ -208,19 +214,19 @@ class TextExpected(Part):
     ] = None
 
 
-_Part = type[Part]
+_SpecModelClass = type[SpecModel]
 
 
 class ProbeType(NamedTuple):
     """An entry in the catalog of probes."""
 
     type: str
-    parameters: _Part
+    parameters: _SpecModelClass
     """The class that describes what the probe checks."""
-    expect: _Part
+    expect: _SpecModelClass
     """The class that describes the expected result."""
     summary: str
     example: Mapping[str, Any]
     """The `parameters` and `expect` of a valid probe."""
-    finds: str = ""
+    found_description: str = ""
     """A description of the number that step conditions can read as `probes.NAME.found`, or "" if there is none."""

@@ -10,33 +10,33 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.hiding import SECRET_ARGUMENTS
 from raftchaos.model.names import COMMAND_RULE, is_command
-from raftchaos.model.part import Part, Rule
-from raftchaos.model.probes.base import AnswersExpected, ProbeType, TextExpected
+from raftchaos.model.part import Constraint, SpecModel
+from raftchaos.model.probes.base import PolledExpected, ProbeType, TextExpected
 
-_Word = Annotated[str, Meta(max_length=limits.FAULT_PATH)]
+_Argument = Annotated[str, Meta(max_length=limits.MAX_PATH_LENGTH)]
 
 
-class CommandParameters(Part):
+class CommandParameters(SpecModel):
     """The command to run. No shell is involved."""
 
     command: Annotated[
-        list[_Word],
+        list[_Argument],
         Meta(min_length=1, max_length=32),
-        Rule(is_command, COMMAND_RULE),
+        Constraint(is_command, COMMAND_RULE),
         SECRET_ARGUMENTS,
         "File name of an executable in the peer's --plugins folder, then its arguments. `pg_isready` and "
         "`redis-cli ping` succeed even when logins fail: run a query instead.",
     ]
 
 
-class CommandExpected(AnswersExpected):
+class CommandExpected(PolledExpected):
     """The expected result of the command. All given fields must match."""
 
     exit_code: Annotated[int, Meta(ge=0, le=255), "Its exit code, 0 to 255; default 0."] = 0
     output: Annotated[TextExpected | None, "What it prints: {contains, matches}; only the last 64 KiB are read."] = None
 
 
-def doubt(command: Sequence[str], *, reads_output: bool) -> str | None:
+def weak_check_warning(command: Sequence[str], *, reads_output: bool) -> str | None:
     """Return a warning if the command is known to succeed even when its service is unusable, or else None."""
     if command[0] == "pg_isready":
         return "pg_isready succeeds even when logins fail: run a query with psql"
@@ -51,5 +51,5 @@ PROBE = ProbeType(
     expect=CommandExpected,
     summary="a command that the operator of the peer allows succeeds",
     example={"parameters": {"command": ["check-orders", "--fast"]}},
-    finds="its output, if that is a number",
+    found_description="its output, if that is a number",
 )

@@ -7,18 +7,18 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import Part
-from raftchaos.model.probes.base import AnswersExpected, FilePath, ProbeType, Regex, Text
+from raftchaos.model.part import SpecModel
+from raftchaos.model.probes.base import FilePath, PolledExpected, ProbeType, Regex, Text
 from raftchaos.model.violations import FieldConflict, Violation
 
 
-class FileParameters(Part):
+class FileParameters(SpecModel):
     """The file to check."""
 
     path: Annotated[FilePath, "Its path."]
 
 
-class FileExpected(AnswersExpected):
+class FileExpected(PolledExpected):
     """The expected state of the file. All given fields must match.
 
     `contains` and `matches` require a file that every user of the machine may read.
@@ -30,7 +30,7 @@ class FileExpected(AnswersExpected):
     ] = None
     exists: Annotated[bool, "Whether it exists; default true."] = True
     changed_within_seconds: Annotated[
-        Annotated[float, Meta(gt=0, le=limits.DEADLINE)] | None, "It was changed within this many seconds."
+        Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)] | None, "It was changed within this many seconds."
     ] = None
 
     def validate(self) -> Violation | None:

@@ -6,15 +6,15 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.part import Part
-from raftchaos.model.probes.base import AnswersExpected, ProbeType
+from raftchaos.model.part import SpecModel
+from raftchaos.model.probes.base import PolledExpected, ProbeType
 
 
-class HealthParameters(Part):
+class HealthParameters(SpecModel):
     """There are no parameters. Each node that runs the probe reads its own score."""
 
 
-class HealthExpected(AnswersExpected):
+class HealthExpected(PolledExpected):
     """The minimum health of a node."""
 
     above: Annotated[

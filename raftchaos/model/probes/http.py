@@ -7,24 +7,24 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import Checked
-from raftchaos.model.probes.base import AnswersExpected, Latency, ProbeType, Text, TextExpected, WebParameters
-from raftchaos.model.values import Globs, SentBody, Statuses, Token
+from raftchaos.model.part import Validator
+from raftchaos.model.probes.base import Latency, PolledExpected, ProbeType, Text, TextExpected, WebParameters
+from raftchaos.model.values import Globs, HttpToken, RequestBody, StatusPatterns
 from raftchaos.model.violations import FieldConflict, InvalidValue, MissingField, Violation
 
 
-def _json_path(text: str) -> Violation | None:
-    from raftchaos.json_paths import problem_of_path  # Deferred, because few documents contain a JSONPath.
+def _validate_json_path(text: str) -> Violation | None:
+    from raftchaos.json_paths import validate_json_path  # Deferred, because few documents contain a JSONPath.
 
-    problem = problem_of_path(text)
+    problem = validate_json_path(text)
     return InvalidValue(f"a JSONPath, such as $.status or $.items[0].name ({problem})") if problem else None
 
 
 class HttpParameters(WebParameters):
     """The request to send. It is not retried."""
 
-    method: Annotated[Token, "Method of the request; default GET."] = "GET"
-    body: Annotated[SentBody | None, "Body of the request: text, or data that is sent as JSON."] = None
+    method: Annotated[HttpToken, "Method of the request; default GET."] = "GET"
+    body: Annotated[RequestBody | None, "Body of the request: text, or data that is sent as JSON."] = None
     keep_alive: Annotated[
         bool,
         "Whether the connection is kept for the next request, as long-running clients do; default false: each "
@@ -36,7 +36,7 @@ class BodyExpected(TextExpected):
     """The expected content of the response body. All given fields must match."""
 
     json_path: Annotated[
-        Annotated[Text, Checked(_json_path)] | None,
+        Annotated[Text, Validator(_validate_json_path)] | None,
         "JSONPath (RFC 9535) that must find something, such as $.status; with `equals`, that value.",
     ] = None
     equals: Annotated[
@@ -51,15 +51,15 @@ class BodyExpected(TextExpected):
         return None
 
 
-class HttpExpected(AnswersExpected):
+class HttpExpected(PolledExpected):
     """The expected response. All given fields must match."""
 
     status: Annotated[
-        Statuses | None, "Status code of the response, such as 200 or 2xx, or a list; default: any of 2xx."
+        StatusPatterns | None, "Status code of the response, such as 200 or 2xx, or a list; default: any of 2xx."
     ] = None
     below_ms: Annotated[Latency | None, "The whole response arrives in less than this many milliseconds."] = None
     headers: Annotated[
-        Annotated[dict[Token, Globs], Meta(max_length=limits.MATCH_VALUES)] | None,
+        Annotated[dict[HttpToken, Globs], Meta(max_length=limits.MAX_MATCH_VALUES)] | None,
         "Headers of the response, each with its value or a list of allowed values; * stands for any characters.",
     ] = None
     body: Annotated[
@@ -76,5 +76,5 @@ PROBE = ProbeType(
     expect=HttpExpected,
     summary="an HTTP request gets the expected response",
     example=_EXAMPLE,
-    finds="the number at `jsonPath`",
+    found_description="the number at `jsonPath`",
 )

@@ -8,25 +8,25 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.names import LABEL_RULE, NAME_RULE, is_label, is_name
-from raftchaos.model.part import Part, Rule
-from raftchaos.model.probes.base import AnswersExpected, ProbeType
+from raftchaos.model.part import Constraint, SpecModel
+from raftchaos.model.probes.base import PolledExpected, ProbeType
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
-_Name = Annotated[str, Rule(is_name, NAME_RULE)]
-_Label = Annotated[str, Rule(is_label, LABEL_RULE)]
+_Name = Annotated[str, Constraint(is_name, NAME_RULE)]
+_Label = Annotated[str, Constraint(is_label, LABEL_RULE)]
 
 
-class KubernetesParameters(Part):
+class KubernetesParameters(SpecModel):
     """The pods to check. The peer that runs the probe must itself run in Kubernetes."""
 
     selector: Annotated[
-        Annotated[dict[_Label, _Label], Meta(min_length=1, max_length=limits.LABELS)] | None,
+        Annotated[dict[_Label, _Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
         "Labels that a pod must have, all of them; if omitted, all pods of the namespace.",
     ] = None
     namespace: Annotated[_Name, "Their namespace; default: default."] = "default"
 
 
-class KubernetesExpected(AnswersExpected):
+class KubernetesExpected(PolledExpected):
     """The expected state of the selected pods as a group."""
 
     ready_at_least: Annotated[_Count, "Minimum number that are ready; default 1."] = 1
@@ -46,5 +46,5 @@ PROBE = ProbeType(
     expect=KubernetesExpected,
     summary="pods are ready, and do not restart",
     example={"parameters": {"namespace": "shop", "selector": {"app": "web"}}, "expect": {"readyAtLeast": 2}},
-    finds="how many pods are ready",
+    found_description="how many pods are ready",
 )

@@ -6,14 +6,14 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.part import Part
-from raftchaos.model.probes.base import AnswersExpected, ProbeType, Text
+from raftchaos.model.part import SpecModel
+from raftchaos.model.probes.base import PolledExpected, ProbeType, Text
 from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 
 
-class ProcessParameters(Part):
+class ProcessParameters(SpecModel):
     """The processes to count. If both patterns are given, both must match."""
 
     name: Annotated[
@@ -27,7 +27,7 @@ class ProcessParameters(Part):
         return MissingField("name or commandLine") if self.name is None and self.command_line is None else None
 
 
-class ProcessExpected(AnswersExpected):
+class ProcessExpected(PolledExpected):
     """The expected number of running processes. A frozen process does not count as running."""
 
     at_least: Annotated[_Count, "At least this many; default 1."] = 1
@@ -47,5 +47,5 @@ PROBE = ProbeType(
     expect=ProcessExpected,
     summary="a program runs",
     example={"parameters": {"name": "nginx"}},
-    finds="how many such processes there are",
+    found_description="how many such processes there are",
 )

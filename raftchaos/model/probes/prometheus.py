@@ -6,13 +6,13 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.probes.base import AnswersExpected, ProbeType, ServerParameters, Text
+from raftchaos.model.probes.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
 from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 _Value = Annotated[float, Meta(ge=-1e300, le=1e300)]
 
 
-class PrometheusParameters(ServerParameters):
+class PrometheusParameters(MonitoringServerParameters):
     """A query to Prometheus or a compatible server. `url` is the address of the server."""
 
     query: Annotated[
@@ -22,7 +22,7 @@ class PrometheusParameters(ServerParameters):
     ]
 
 
-class PrometheusExpected(AnswersExpected):
+class PrometheusExpected(PolledExpected):
     """The range in which every value of the query must lie. At least one field is required."""
 
     above: Annotated[_Value | None, "Each value is above this."] = None
@@ -45,5 +45,5 @@ PROBE = ProbeType(
     expect=PrometheusExpected,
     summary="all values of a PromQL query are in the expected range",
     example={"parameters": {"url": "http://127.0.0.1:9090", "query": "up"}, "expect": {"equals": 1.0}},
-    finds="the value of the first series",
+    found_description="the value of the first series",
 )

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.model.part import Part
-from raftchaos.model.probes.base import Address, AnswersExpected, Latency, ProbeType
+from raftchaos.model.part import SpecModel
+from raftchaos.model.probes.base import Address, Latency, PolledExpected, ProbeType
 
 
-class TcpParameters(Part):
+class TcpParameters(SpecModel):
     """The address to connect to. No data is sent.
 
     A connection that is closed immediately counts as a failure, because a proxy does that when its service is down. To
@@ -18,7 +18,7 @@ class TcpParameters(Part):
     address: Annotated[Address, "HOST:PORT of the service."]
 
 
-class TcpExpected(AnswersExpected):
+class TcpExpected(PolledExpected):
     """The time limit for connecting. The connection is always expected to succeed."""
 
     below_ms: Annotated[Latency | None, "It connects in less than this many milliseconds."] = None

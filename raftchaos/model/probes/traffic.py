@@ -7,18 +7,18 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import Part
+from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import Latency, ProbeType, Share
 from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
-_Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.EVENT_NAME)]
+_Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.MAX_EVENT_NAME_LENGTH)]
 
 
-class TrafficParameters(Part):
+class TrafficParameters(SpecModel):
     """The requests to evaluate, combined across all nodes."""
 
     proxy: Annotated[
-        Annotated[str, Meta(min_length=1, max_length=limits.PROXY_NAME)] | None,
+        Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROXY_NAME_LENGTH)] | None,
         "Only what comes through the proxies of this name; if omitted, through all, also those with faults.",
     ] = None
     endpoint: Annotated[
@@ -34,14 +34,14 @@ class TrafficParameters(Part):
         return FieldConflict("only one of proxy, endpoint and load") if len(selectors) > 1 else None
 
 
-class LatencyPromise(Part):
+class LatencyObjective(SpecModel):
     """A latency objective: the share of requests that must be answered within a time limit."""
 
     below_ms: Annotated[Latency, "Milliseconds in which they get their whole response."]
     for_share: Annotated[Share, "Share of the requests that must be so fast, above 0 and below 1; default 0.95."] = 0.95
 
 
-class TrafficExpected(Part):
+class TrafficExpected(SpecModel):
     """The objectives that the traffic must meet. At least one is required."""
 
     error_share_below: Annotated[
@@ -51,7 +51,7 @@ class TrafficExpected(Part):
         "proxy are not failures. An error with which Redis, PostgreSQL or MySQL say that they cannot serve, such "
         "as READONLY, is a failure. One burst of `hiccupSeconds` does not count.",
     ] = None
-    latency: Annotated[LatencyPromise | None, "Latency objective: {belowMs, forShare}."] = None
+    latency: Annotated[LatencyObjective | None, "Latency objective: {belowMs, forShare}."] = None
     requests_per_second_above: Annotated[
         Annotated[float, Meta(gt=0, le=1e9)] | None, "More than this many requests per second succeed."
     ] = None

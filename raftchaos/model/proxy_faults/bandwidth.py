@@ -16,7 +16,7 @@ class BandwidthParameters(ConnectionFaultParameters):
 
     kilobytes_per_second: Annotated[
         float,
-        Meta(ge=1e-3, le=limits.TRAFFIC_BYTES / 1000),
+        Meta(ge=1e-3, le=limits.MAX_TRAFFIC_BYTES / 1000),
         "The limit, in kilobytes (1000 bytes) per second, for each direction separately.",
     ]
     shared_by: Annotated[
@@ -34,7 +34,7 @@ FAULT = ProxyFaultType(
     parameters=BandwidthParameters,
     protocol="tcp",
     summary="data through a proxy flows no faster than a limit",
-    shows="slow",
-    deed="while its bandwidth was limited",
+    symptom="slow",
+    activity_phrase="while its bandwidth was limited",
     example={"kilobytesPerSecond": 50.0},
 )

@@ -34,6 +34,6 @@ FAULT = ProxyFaultType(
     parameters=BlackholeParameters,
     protocol="tcp",
     summary="data through a proxy stops arriving; the connection stays open",
-    shows="slow",
-    deed="while it did not answer",
+    symptom="slow",
+    activity_phrase="while it did not answer",
 )

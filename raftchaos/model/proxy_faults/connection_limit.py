@@ -15,7 +15,7 @@ class ConnectionLimitParameters(ConnectionFaultParameters):
 
     max_connections: Annotated[
         int,
-        Meta(ge=0, le=limits.PROXY_CONNECTIONS),
+        Meta(ge=0, le=limits.MAX_PROXY_CONNECTIONS),
         "Connections that may be open at once. Those that are open when the fault begins count, and stay open; "
         "further ones are reset.",
     ]
@@ -26,7 +26,7 @@ FAULT = ProxyFaultType(
     parameters=ConnectionLimitParameters,
     protocol="tcp",
     summary="a proxy accepts a limited number of connections at a time",
-    shows="down",
-    deed="while its connections were limited",
+    symptom="down",
+    activity_phrase="while its connections were limited",
     example={"maxConnections": 10},
 )

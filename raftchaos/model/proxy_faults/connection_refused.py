@@ -22,7 +22,7 @@ class ConnectionRefusedParameters(ConnectionFaultParameters):
     unseen: Annotated[bool, INTERNAL] = False
 
     # Without a listener, connections would go straight to the pod. Use `packet_reject` to refuse them there.
-    in_pods = False
+    supports_pods = False
 
 
 FAULT = ProxyFaultType(
@@ -30,6 +30,6 @@ FAULT = ProxyFaultType(
     parameters=ConnectionRefusedParameters,
     protocol="tcp",
     summary="new connections to a proxy are refused; the first is accepted and reset, then the port is closed",
-    shows="down",
-    deed="while it refused connections",
+    symptom="down",
+    activity_phrase="while it refused connections",
 )

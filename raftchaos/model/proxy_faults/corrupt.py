@@ -26,7 +26,7 @@ class CorruptParameters(ConnectionFaultParameters):
     )
 
     def validate(self) -> Violation | None:
-        if self.mode == "truncation" or self.rate <= limits.DAMAGE:
+        if self.mode == "truncation" or self.rate <= limits.MAX_CORRUPTION_RATIO:
             return None
         return FieldConflict("a rate of at most 0.1, unless mode is truncation")
 
@@ -36,7 +36,7 @@ FAULT = ProxyFaultType(
     parameters=CorruptParameters,
     protocol="tcp",
     summary="data through a proxy arrives damaged",
-    shows="wrong",
-    deed="while its data was damaged",
+    symptom="wrong",
+    activity_phrase="while its data was damaged",
     example={"rate": 0.01},
 )

@@ -8,8 +8,8 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.parameters.proxied import ConnectionMatch, ProxyFaultType, ProxyParameters, Sample
-from raftchaos.model.part import Expected
-from raftchaos.model.values import Direction, MatchedTexts, Milliseconds, Paths, Probability
+from raftchaos.model.part import ErrorMessage
+from raftchaos.model.values import Direction, HeaderPatterns, Milliseconds, Paths, Probability
 
 StatusName = Literal[
     "CANCELLED",
@@ -32,11 +32,11 @@ StatusName = Literal[
 """The gRPC error statuses in numeric order, starting at 1. Status 0, OK, is not an error."""
 HTTP_STATUSES: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
 """The HTTP equivalent of each gRPC status, indexed by its number (google/rpc/code.proto)."""
-DELAY_MS: Final = 1000.0
-_CODE = Expected("a gRPC error status code, such as UNAVAILABLE or 14")
+DEFAULT_DELAY_MS: Final = 1000.0
+_EXPECTED_STATUS = ErrorMessage("a gRPC error status code, such as UNAVAILABLE or 14")
 
 
-def code_of(status: str | int) -> int:
+def grpc_status_number(status: str | int) -> int:
     """Return the number of a gRPC status that is given by name or by number."""
     return status if isinstance(status, int) else 1 + get_args(StatusName).index(status)
 
@@ -48,7 +48,7 @@ class CallMatch(ConnectionMatch):
         Paths | None, "Service and method, such as /shop.Cart/* or */AddItem, or a list; * matches any characters."
     ] = None
     header: Annotated[
-        MatchedTexts | None, "Metadata by name with the value that it must have, or a list; * matches any characters."
+        HeaderPatterns | None, "Metadata by name with the value that it must have, or a list; * matches any characters."
     ] = None
 
 
@@ -74,16 +74,16 @@ class GrpcParameters(ProxyParameters):
     ] = "status"
     status: Annotated[
         StatusName | Annotated[int, Meta(ge=1, le=16)] | None,
-        _CODE,
+        _EXPECTED_STATUS,
         "Status code by name or number, e.g. UNAVAILABLE or 14 (the default of status); if abort has none, the "
         "stream is reset (RST_STREAM), which clients report as INTERNAL.",
     ] = None
     message: Annotated[
-        str, Meta(max_length=limits.HEADER_VALUE), "Text of the status; default: a line that names raftchaos."
+        str, Meta(max_length=limits.MAX_HEADER_LENGTH), "Text of the status; default: a line that names raftchaos."
     ] = "raftchaos: this error was injected by an experiment"
     after_messages: Annotated[
         int,
-        Meta(ge=1, le=limits.TRAFFIC_BYTES),
+        Meta(ge=1, le=limits.MAX_TRAFFIC_BYTES),
         "Messages of a call that arrive before it is cut (abort), at least 1; default 1.",
     ] = 1
     delay_ms: Annotated[
@@ -108,7 +108,7 @@ FAULT = ProxyFaultType(
     parameters=GrpcParameters,
     protocol="http",
     summary="gRPC calls fail with a status, break off after some messages, or are late",
-    shows="wrong",
-    deed="while its calls were disrupted",
+    symptom="wrong",
+    activity_phrase="while its calls were disrupted",
     example={"action": "status", "probability": 0.1},
 )

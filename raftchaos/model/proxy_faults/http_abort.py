@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Literal
 
 from raftchaos.model.parameters.proxied import ProxyFaultType, ResponseFaultParameters
-from raftchaos.model.values import Traffic
+from raftchaos.model.values import ByteCount
 
 
 class HttpAbortParameters(ResponseFaultParameters):
@@ -15,10 +15,10 @@ class HttpAbortParameters(ResponseFaultParameters):
     """
 
     after_bytes: Annotated[
-        Traffic, "Bytes of the body that still arrive; a body of at most this size passes. Default 0."
+        ByteCount, "Bytes of the body that still arrive; a body of at most this size passes. Default 0."
     ] = 0
     after_events: Annotated[
-        Traffic | None, "Events of a stream that still arrive, before afterBytes of the next one."
+        ByteCount | None, "Events of a stream that still arrive, before afterBytes of the next one."
     ] = None
     ending: Annotated[
         Literal["reset", "close", "stall", "complete"],
@@ -32,7 +32,7 @@ FAULT = ProxyFaultType(
     parameters=HttpAbortParameters,
     protocol="http",
     summary="responses or streams of events break off, stall or end too early",
-    shows="down",
-    deed="while its responses broke off",
+    symptom="down",
+    activity_phrase="while its responses broke off",
     example={"afterBytes": 100},
 )

@@ -10,11 +10,11 @@ from msgspec import Meta
 from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters.proxied import ProxyFaultType, RequestFaultParameters
 from raftchaos.model.provider_errors import Provider
-from raftchaos.model.values import Body, Client, HeaderValue, Milliseconds, Token
+from raftchaos.model.values import Body, ClientKeySpec, HeaderValue, HttpToken, Milliseconds
 from raftchaos.model.violations import ExclusiveFields, FieldConflict, Violation
 
-_FAULT_STATUS_CODES: Final = 20
-_HEADERS: Final = 32
+_MAX_STATUS_CODES: Final = 20
+_MAX_HEADERS: Final = 32
 
 DEFAULT_STATUS_CODE = 503
 StatusCode = Annotated[int, Meta(ge=400, le=599)]
@@ -31,7 +31,7 @@ class HttpErrorParameters(RequestFaultParameters):
         StatusCode | None, "Status code of the responses, 400 to 599; default 503, unless statusCodes is given."
     ] = None
     status_codes: Annotated[
-        Annotated[list[StatusCode], Meta(min_length=1, max_length=_FAULT_STATUS_CODES)] | None,
+        Annotated[list[StatusCode], Meta(min_length=1, max_length=_MAX_STATUS_CODES)] | None,
         "Status codes, each 400 to 599; one is chosen at random for each response.",
     ] = None
     provider: Annotated[
@@ -47,7 +47,7 @@ class HttpErrorParameters(RequestFaultParameters):
         HeaderValue | None, "Content type of the body; if omitted, application/json for data, text/plain for a text."
     ] = None
     headers: Annotated[
-        Annotated[dict[Token, Annotated[HeaderValue, SECRET]], Meta(min_length=1, max_length=_HEADERS)] | None,
+        Annotated[dict[HttpToken, Annotated[HeaderValue, SECRET]], Meta(min_length=1, max_length=_MAX_HEADERS)] | None,
         "Headers of the responses, by name, such as Retry-After.",
     ] = None
     delay_ms: Annotated[
@@ -66,13 +66,13 @@ class HttpErrorParameters(RequestFaultParameters):
         Count | None, "For sequential: requests that pass before the errors begin again; if omitted, they never do."
     ] = None
     per: Annotated[
-        Client,
+        ClientKeySpec,
         "What identifies a client, for sequential: clientAddress (the default), connection, header:NAME or "
         "cookie:NAME.",
     ] = "clientAddress"
 
     @classmethod
-    def written(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
+    def normalize(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
         """Fill in the default status and content type, so that `statusCode` or `statusCodes` is always present."""
         if given.get("statusCode") is None and given.get("statusCodes") is None:
             given = {**given, "statusCode": DEFAULT_STATUS_CODE}
@@ -90,14 +90,14 @@ class HttpErrorParameters(RequestFaultParameters):
         return None
 
     @classmethod
-    def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
         """Merge the parameters. A step's `statusCode` or `statusCodes` replaces both of the scenario's."""
         status_fields = {"statusCode", "statusCodes"}
         if status_fields & overrides.keys():
             defaults = {key: value for key, value in defaults.items() if key not in status_fields}
         return {**defaults, **overrides}
 
-    def codes(self) -> list[int]:
+    def possible_status_codes(self) -> list[int]:
         """Return all status codes that a response may have."""
         return list(self.status_codes) if self.status_codes else [self.status_code or DEFAULT_STATUS_CODE]
 
@@ -107,7 +107,7 @@ FAULT = ProxyFaultType(
     parameters=HttpErrorParameters,
     protocol="http",
     summary="HTTP requests through a proxy get an error instead of the service's response",
-    shows="wrong",
-    deed="while it answered with errors",
+    symptom="wrong",
+    activity_phrase="while it answered with errors",
     example={"statusCode": 503, "probability": 0.2},
 )

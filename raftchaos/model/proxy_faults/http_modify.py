@@ -8,18 +8,18 @@ from msgspec import Meta
 
 from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters.proxied import ProxyFaultType, ResponseFaultParameters
-from raftchaos.model.part import ONE_OR_MORE, Rule
-from raftchaos.model.values import Body, Damage, HeaderValue, Token, Traffic
+from raftchaos.model.part import ONE_OR_MORE, Constraint
+from raftchaos.model.values import Body, ByteCount, CorruptionRate, HeaderValue, HttpToken
 from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
-_FEW: Final = Meta(min_length=1, max_length=32)
+_HEADER_COUNT_RANGE: Final = Meta(min_length=1, max_length=32)
 
-FRAMING = frozenset({"content-length", "transfer-encoding", "connection", "upgrade", "expect", "trailer"})
+FRAMING_HEADERS = frozenset({"content-length", "transfer-encoding", "connection", "upgrade", "expect", "trailer"})
 """The headers that determine where a message ends. Changing them could make one message be read as two."""
 
-_Name = Annotated[
-    Token,
-    Rule(lambda name: name.lower() not in FRAMING, "a header that does not say where a message ends"),
+_HeaderName = Annotated[
+    HttpToken,
+    Constraint(lambda name: name.lower() not in FRAMING_HEADERS, "a header that does not say where a message ends"),
 ]
 
 
@@ -30,26 +30,29 @@ class HttpModifyParameters(ResponseFaultParameters):
         Literal["downstream", "upstream"], "Which messages: downstream (responses, the default) or upstream (requests)."
     ] = "downstream"
     status_code: Annotated[
-        Annotated[int, Meta(ge=200, le=599), Rule(lambda code: code not in (204, 304), "a status that allows a body")]
+        Annotated[
+            int, Meta(ge=200, le=599), Constraint(lambda code: code not in (204, 304), "a status that allows a body")
+        ]
         | None,
         "Status that responses get, 200 to 599.",
     ] = None
     set_headers: Annotated[
-        Annotated[dict[_Name, Annotated[HeaderValue, SECRET]], _FEW] | None,
+        Annotated[dict[_HeaderName, Annotated[HeaderValue, SECRET]], _HEADER_COUNT_RANGE] | None,
         "Headers to set, by name, with their value; they replace those of the same name.",
     ] = None
     remove_headers: Annotated[
-        Annotated[list[_Name], _FEW, ONE_OR_MORE] | None,
+        Annotated[list[_HeaderName], _HEADER_COUNT_RANGE, ONE_OR_MORE] | None,
         "Name of a header to remove, or a list.",
     ] = None
     body: Annotated[
         Body | None, "Replacement body: text, or data that is sent as JSON. Set its content type with setHeaders."
     ] = None
     keep_bytes: Annotated[
-        Traffic | None, "Bytes of the body that arrive, as if the body were complete; if omitted, all."
+        ByteCount | None, "Bytes of the body that arrive, as if the body were complete; if omitted, all."
     ] = None
     corrupt_rate: Annotated[
-        Damage | None, "Share of the body's bytes that are damaged, 0 to 0.1, at least the first one; if omitted, none."
+        CorruptionRate | None,
+        "Share of the body's bytes that are damaged, 0 to 0.1, at least the first one; if omitted, none.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -73,7 +76,7 @@ FAULT = ProxyFaultType(
     parameters=HttpModifyParameters,
     protocol="http",
     summary="status, headers or bodies of HTTP messages are changed, truncated or damaged",
-    shows="wrong",
-    deed="while its messages were changed",
+    symptom="wrong",
+    activity_phrase="while its messages were changed",
     example={"removeHeaders": ["Cache-Control"]},
 )

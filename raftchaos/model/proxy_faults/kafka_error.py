@@ -41,7 +41,7 @@ KafkaErrorName = Literal[
     "group_authorization_failed",
     "throttle",
 ]
-_NAMES: Final = ", ".join(get_args(KafkaErrorName))
+_ERROR_NAMES_TEXT: Final = ", ".join(get_args(KafkaErrorName))
 KafkaApi = Literal[
     "produce",
     "fetch",
@@ -80,7 +80,7 @@ class KafkaErrorParameters(ConnectionFaultParameters):
         "leader_not_available: there is no leader, and Metadata reports that too; request_timed_out, "
         "not_enough_replicas_after_append: the records are still written; throttle: a quota is exceeded. "
         "Only requests that a broker could fail with this error get it, unless "
-        f"`match` has an `api`. All of them: {_NAMES}.",
+        f"`match` has an `api`. All of them: {_ERROR_NAMES_TEXT}.",
     ] = "not_leader_or_follower"
     throttle_ms: Annotated[
         Annotated[int, Meta(ge=1, le=300_000)],
@@ -96,9 +96,9 @@ class KafkaErrorParameters(ConnectionFaultParameters):
     ] = None
 
     @classmethod
-    def written(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
+    def normalize(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
         """Convert the error name to lowercase, because users copy it in uppercase from Kafka's logs."""
-        given = super().written(given)
+        given = super().normalize(given)
         return {**given, "error": given["error"].lower()} if isinstance(given.get("error"), str) else given
 
     def validate(self) -> Violation | None:
@@ -113,7 +113,7 @@ FAULT = ProxyFaultType(
     parameters=KafkaErrorParameters,
     protocol="tcp",
     summary="Kafka refuses requests with its own errors, as when a leader moves",
-    shows="wrong",
-    deed="while its requests were refused",
+    symptom="wrong",
+    activity_phrase="while its requests were refused",
     example={"error": "not_leader_or_follower"},
 )

@@ -8,22 +8,22 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
 
-from raftchaos.model.parameters.proxied import EitherFaultParameters, ProxyFaultType
-from raftchaos.model.part import Part, Rule
+from raftchaos.model.parameters.proxied import ConnectionOrRequestParameters, ProxyFaultType
+from raftchaos.model.part import Constraint, SpecModel
 from raftchaos.model.values import Direction, Milliseconds, Percent
 from raftchaos.model.violations import FieldConflict, Violation
 
-_QUANTILES: Final = 64
+_MAX_QUANTILES: Final = 64
 
 
-class Quantile(Part):
+class Quantile(SpecModel):
     """A point of a measured latency distribution."""
 
     percent: Annotated[Percent, "Percentage of the measured delays that were at most latencyMs."]
     latency_ms: Annotated[Milliseconds, "Milliseconds, 0 to 600000."]
 
 
-def _rising(points: Sequence[Quantile]) -> bool:
+def _is_monotonic(points: Sequence[Quantile]) -> bool:
     return all(
         before.percent < after.percent and before.latency_ms <= after.latency_ms
         for before, after in itertools.pairwise(points)
@@ -32,12 +32,12 @@ def _rising(points: Sequence[Quantile]) -> bool:
 
 _Quantiles = Annotated[
     list[Quantile],
-    Meta(min_length=1, max_length=_QUANTILES),
-    Rule(_rising, "quantiles with rising percents and latencies that do not fall"),
+    Meta(min_length=1, max_length=_MAX_QUANTILES),
+    Constraint(_is_monotonic, "quantiles with rising percents and latencies that do not fall"),
 ]
 
 
-class LatencyParameters(EitherFaultParameters):
+class LatencyParameters(ConnectionOrRequestParameters):
     """Delays the data that flows through a proxy. With an HTTP matcher, only matching exchanges are delayed."""
 
     latency_ms: Annotated[
@@ -83,7 +83,7 @@ class LatencyParameters(EitherFaultParameters):
         return None
 
     @classmethod
-    def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
         """Merge the parameters. If a step gives the delay in one form, drop the other form from the scenario."""
         measured_form = {"quantiles"}
         parametric_form = {"latencyMs", "jitterMs", "distribution"}
@@ -98,7 +98,7 @@ FAULT = ProxyFaultType(
     parameters=LatencyParameters,
     protocol="tcp",
     summary="data through a proxy is delayed, by a fixed time or a distribution",
-    shows="slow",
-    deed="while it was slowed",
+    symptom="slow",
+    activity_phrase="while it was slowed",
     example={"latencyMs": 300.0},
 )

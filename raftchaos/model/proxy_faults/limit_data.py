@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Annotated, Literal
 
 from raftchaos.model.parameters.proxied import ConnectionFaultParameters, ProxyFaultType
-from raftchaos.model.values import Traffic
+from raftchaos.model.values import ByteCount
 
 
 class LimitDataParameters(ConnectionFaultParameters):
     """Closes each connection through a proxy after it has carried a given number of bytes."""
 
     limit_bytes: Annotated[
-        Traffic, "Bytes that still pass on each connection, counted from when the fault first affects it."
+        ByteCount, "Bytes that still pass on each connection, counted from when the fault first affects it."
     ]
     direction: Annotated[
         Literal["downstream", "upstream"],
@@ -25,7 +25,7 @@ FAULT = ProxyFaultType(
     parameters=LimitDataParameters,
     protocol="tcp",
     summary="connections through a proxy are closed after a given number of bytes",
-    shows="down",
-    deed="while its connections were cut off by their size",
+    symptom="down",
+    activity_phrase="while its connections were cut off by their size",
     example={"limitBytes": 1000},
 )

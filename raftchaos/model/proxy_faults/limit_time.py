@@ -23,7 +23,7 @@ FAULT = ProxyFaultType(
     parameters=LimitTimeParameters,
     protocol="tcp",
     summary="connections through a proxy are closed some time after their first byte",
-    shows="down",
-    deed="while its connections were cut off by their age",
+    symptom="down",
+    activity_phrase="while its connections were cut off by their age",
     example={"limitMs": 1000.0},
 )

@@ -6,14 +6,14 @@ from typing import Annotated, Final, Literal, get_args
 
 from raftchaos.model.parameters.proxied import ProxyFaultType
 from raftchaos.model.parameters.statements import StatementFaultParameters
-from raftchaos.model.part import Written
+from raftchaos.model.part import Shorthand
 
 MySqlErrorName = Literal[
     "read_only", "deadlock", "lock_wait_timeout", "interrupted", "disk_full", "too_many_connections"
 ]
-NUMBERS: Final = dict(zip(get_args(MySqlErrorName), (1290, 1213, 1205, 1317, 1021, 1040), strict=True))
-_NAMES: Final = {str(number): name for name, number in NUMBERS.items()}
-_OF_CLIENTS: Final = {
+ERROR_NUMBERS: Final = dict(zip(get_args(MySqlErrorName), (1290, 1213, 1205, 1317, 1021, 1040), strict=True))
+_NAMES_BY_NUMBER: Final = {str(number): name for name, number in ERROR_NUMBERS.items()}
+_CLIENT_SIDE_ERRORS: Final = {
     "2002": "connection_refused",
     "2003": "connection_refused",
     "2006": "reset_peer",
@@ -22,11 +22,11 @@ _OF_CLIENTS: Final = {
 """The error numbers that clients generate when a connection fails, each with the fault that causes it."""
 
 
-def _named(name_or_number: object) -> object:
+def _to_error_name(name_or_number: object) -> object:
     """Replace a known error number with its name. Raise `ValueError` for an error that no server sends."""
-    if fault := _OF_CLIENTS.get(str(name_or_number)):
+    if fault := _CLIENT_SIDE_ERRORS.get(str(name_or_number)):
         raise ValueError(f"an error that a server sends; clients generate this one themselves: use the fault {fault}")
-    return _NAMES.get(str(name_or_number), name_or_number)
+    return _NAMES_BY_NUMBER.get(str(name_or_number), name_or_number)
 
 
 class MySqlErrorParameters(StatementFaultParameters):
@@ -39,7 +39,7 @@ class MySqlErrorParameters(StatementFaultParameters):
 
     error: Annotated[
         MySqlErrorName,
-        Written(_named),
+        Shorthand(_to_error_name),
         "read_only (1290, the default): a replica refuses to write; deadlock (1213): the transaction is rolled back; "
         "lock_wait_timeout (1205), interrupted (1317), disk_full (1021); too_many_connections (1040): logins fail. "
         "Only statements that write fail, unless `match` names others. The number may replace the name.",
@@ -51,7 +51,7 @@ FAULT = ProxyFaultType(
     parameters=MySqlErrorParameters,
     protocol="tcp",
     summary="MySQL or MariaDB refuses statements with its native errors, as in a failover",
-    shows="wrong",
-    deed="while its statements were refused",
+    symptom="wrong",
+    activity_phrase="while its statements were refused",
     example={"error": "read_only"},
 )

@@ -6,9 +6,9 @@ from typing import Annotated, Final, Literal
 
 from raftchaos.model.parameters.proxied import ProxyFaultType
 from raftchaos.model.parameters.statements import StatementFaultParameters
-from raftchaos.model.part import Written
+from raftchaos.model.part import Shorthand
 
-CODES: Final = {
+SQLSTATE_CODES: Final = {
     "read_only_sql_transaction": "25006",
     "serialization_failure": "40001",
     "deadlock_detected": "40P01",
@@ -19,16 +19,16 @@ CODES: Final = {
     "cannot_connect_now": "57P03",
     "too_many_connections": "53300",
 }
-_NAMES: Final = {code: name for name, code in CODES.items()}
+_NAMES_BY_CODE: Final = {code: name for name, code in SQLSTATE_CODES.items()}
 
 
-def _named(name_or_code: object) -> object:
+def _to_error_name(name_or_code: object) -> object:
     """Replace a known SQLSTATE with its name. Raise `ValueError` for class 08, the connection exceptions."""
     if str(name_or_code).startswith("08"):
         raise ValueError(
             "an error that a server sends; clients generate this one when a connection breaks: use reset_peer"
         )
-    return _NAMES.get(str(name_or_code).upper(), name_or_code)
+    return _NAMES_BY_CODE.get(str(name_or_code).upper(), name_or_code)
 
 
 PostgreSqlErrorName = Literal[
@@ -55,7 +55,7 @@ class PostgreSqlErrorParameters(StatementFaultParameters):
 
     error: Annotated[
         PostgreSqlErrorName,
-        Written(_named),
+        Shorthand(_to_error_name),
         "read_only_sql_transaction (the default): a replica refuses to write; serialization_failure, "
         "deadlock_detected, lock_not_available, query_canceled, disk_full: a statement fails; admin_shutdown: the "
         "server ends all sessions, also idle ones; cannot_connect_now, too_many_connections: it refuses new ones. Only "
@@ -69,7 +69,7 @@ FAULT = ProxyFaultType(
     parameters=PostgreSqlErrorParameters,
     protocol="tcp",
     summary="PostgreSQL refuses statements or sessions with its native errors, as in a failover",
-    shows="wrong",
-    deed="while its statements were refused",
+    symptom="wrong",
+    activity_phrase="while its statements were refused",
     example={"error": "read_only_sql_transaction"},
 )

@@ -7,12 +7,12 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.model.parameters.proxied import ProxyFaultType, RequestFaultParameters
-from raftchaos.model.part import Rule
-from raftchaos.model.values import tells_clients_apart
+from raftchaos.model.part import Constraint
+from raftchaos.model.values import is_client_key
 
 
-def _counts_together(text: str) -> bool:
-    return text in ("route", "proxy") or tells_clients_apart(text)
+def _is_rate_limit_scope(text: str) -> bool:
+    return text in ("route", "proxy") or is_client_key(text)
 
 
 class RateLimitParameters(RequestFaultParameters):
@@ -22,7 +22,7 @@ class RateLimitParameters(RequestFaultParameters):
     burst: Annotated[int, Meta(ge=1, le=1_000_000), "Requests that may arrive at once after a pause; default 1."] = 1
     per: Annotated[
         str,
-        Rule(_counts_together, "proxy, route, clientAddress, connection, trace, header:NAME or cookie:NAME"),
+        Constraint(_is_rate_limit_scope, "proxy, route, clientAddress, connection, trace, header:NAME or cookie:NAME"),
         "Whose requests are counted together: those of a client (clientAddress, the default, connection, "
         "header:NAME or cookie:NAME), of a route (route: method and path) or all (proxy).",
     ] = "clientAddress"
@@ -33,7 +33,7 @@ FAULT = ProxyFaultType(
     parameters=RateLimitParameters,
     protocol="http",
     summary="HTTP requests above a rate get a 429 response",
-    shows="overloaded",
-    deed="while its requests were limited",
+    symptom="overloaded",
+    activity_phrase="while its requests were limited",
     example={"requestsPerSecond": 10.0},
 )

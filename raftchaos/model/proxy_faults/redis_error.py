@@ -9,12 +9,12 @@ from raftchaos.model.parameters.proxied import (
     ConnectionMatch,
     ProxyFaultType,
 )
-from raftchaos.model.part import Written
+from raftchaos.model.part import Shorthand
 from raftchaos.model.values import Globs, Probability
 
 RedisErrorName = Annotated[
     Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain"],
-    Written(lambda name: name.lower() if isinstance(name, str) else name),
+    Shorthand(lambda name: name.lower() if isinstance(name, str) else name),
 ]
 """The first word of the error reply, in any letter case."""
 
@@ -54,7 +54,7 @@ FAULT = ProxyFaultType(
     parameters=RedisErrorParameters,
     protocol="tcp",
     summary="Redis refuses commands with its native errors, as in a failover",
-    shows="wrong",
-    deed="while its commands were refused",
+    symptom="wrong",
+    activity_phrase="while its commands were refused",
     example={"error": "readonly"},
 )

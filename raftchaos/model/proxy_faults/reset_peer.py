@@ -32,7 +32,7 @@ FAULT = ProxyFaultType(
     parameters=ResetPeerParameters,
     protocol="tcp",
     summary="connections through a proxy are reset, at once or after a while",
-    shows="down",
-    deed="while its connections were reset",
+    symptom="down",
+    activity_phrase="while its connections were reset",
     example={"probability": 0.2},
 )

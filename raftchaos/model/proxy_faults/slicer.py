@@ -37,7 +37,7 @@ FAULT = ProxyFaultType(
     parameters=SlicerParameters,
     protocol="tcp",
     summary="data through a proxy arrives in small pieces",
-    shows="slow",
-    deed="while its data was cut into pieces",
+    symptom="slow",
+    activity_phrase="while its data was cut into pieces",
     example={"averageBytes": 16},
 )

@@ -25,7 +25,7 @@ FAULT = ProxyFaultType(
     parameters=SlowCloseParameters,
     protocol="tcp",
     summary="connections through a proxy close late",
-    shows="slow",
-    deed="while its connections closed slowly",
+    symptom="slow",
+    activity_phrase="while its connections closed slowly",
     example={"delayMs": 1000.0},
 )

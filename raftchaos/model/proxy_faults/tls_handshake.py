@@ -28,11 +28,11 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
     ] = None
 
     @property
-    def needs_stand_in(self) -> bool:
+    def needs_issued_certificate(self) -> bool:
         return self.problem != "slow"
 
     def validate(self) -> Violation | None:
-        if self.needs_stand_in and self.delay_ms is not None:
+        if self.needs_issued_certificate and self.delay_ms is not None:
             return FieldConflict("delayMs with problem: slow")
         if self.match is not None and self.match.host:
             return FieldConflict("match without host: clients send the host name only during the handshake")
@@ -44,7 +44,7 @@ FAULT = ProxyFaultType(
     parameters=TlsHandshakeParameters,
     protocol="tcp",
     summary="new clients see a certificate that is expired, for another host or not trusted, or wait for the handshake",
-    shows="down",
-    deed="while its handshakes failed",
+    symptom="down",
+    activity_phrase="while its handshakes failed",
     example={"problem": "slow"},
 )

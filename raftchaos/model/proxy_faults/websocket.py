@@ -6,20 +6,20 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from raftchaos.model.parameters.proxied import PickedRequestParameters, ProxyFaultType
-from raftchaos.model.part import Rule
-from raftchaos.model.values import Damage, Direction, Milliseconds, Probability
+from raftchaos.model.parameters.proxied import ProxyFaultType, RequestSelectionParameters
+from raftchaos.model.part import Constraint
+from raftchaos.model.values import CorruptionRate, Direction, Milliseconds, Probability
 
-_NEVER_SENT = frozenset({1004, 1005, 1006, 1015})
+_RESERVED_CLOSE_CODES = frozenset({1004, 1005, 1006, 1015})
 """The close codes that must not appear in a close frame (RFC 6455, 7.4)."""
 
 
-def _may_be_sent(code: int) -> bool:
+def _is_sendable_close_code(code: int) -> bool:
     """Return whether a close frame may carry this code. Codes from 1016 to 2999 are reserved for the protocol."""
-    return code not in _NEVER_SENT and not 1016 <= code < 3000
+    return code not in _RESERVED_CLOSE_CODES and not 1016 <= code < 3000
 
 
-class WebsocketParameters(PickedRequestParameters):
+class WebsocketParameters(RequestSelectionParameters):
     """Drops, delays or corrupts WebSocket messages (RFC 6455), also on connections that are already open."""
 
     probability: Annotated[
@@ -33,14 +33,15 @@ class WebsocketParameters(PickedRequestParameters):
     close_code: Annotated[
         int,
         Meta(ge=1000, le=4999),
-        Rule(_may_be_sent, "a close code that may be sent (RFC 6455, 7.4), as 1001, 1011 or 4000"),
+        Constraint(_is_sendable_close_code, "a close code that may be sent (RFC 6455, 7.4), as 1001, 1011 or 4000"),
         "Code of the close frames (close), 1000 to 4999; default 1011: something unexpected.",
     ] = 1011
     delay_ms: Annotated[Milliseconds, "Delay of a message (delay), in milliseconds, 0 to 600000; default 1000."] = (
         1000.0
     )
     rate: Annotated[
-        Damage, "Share of a message's bytes that are changed (corrupt), 0 to 0.1, at least the first; default 0.01."
+        CorruptionRate,
+        "Share of a message's bytes that are changed (corrupt), 0 to 0.1, at least the first; default 0.01.",
     ] = 0.01
     direction: Annotated[
         Direction, "Which messages: downstream (from the service, the default), upstream (from the client), or both."
@@ -52,7 +53,7 @@ FAULT = ProxyFaultType(
     parameters=WebsocketParameters,
     protocol="http",
     summary="WebSocket messages are lost, late or damaged, or connections are closed with a code",
-    shows="wrong",
-    deed="while its messages were disrupted",
+    symptom="wrong",
+    activity_phrase="while its messages were disrupted",
     example={"action": "drop", "probability": 0.1},
 )

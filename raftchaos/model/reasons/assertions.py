@@ -250,7 +250,7 @@ class LedgerLost(BaseReason, frozen=True):
     load: str
 
 
-LedgerDoubt = LedgerNotCompared | LedgerComparisonFailed | LedgerLost
+WriteAuditGap = LedgerNotCompared | LedgerComparisonFailed | LedgerLost
 """Any reason why the writes of a load could not all be verified."""
 
 
@@ -260,6 +260,6 @@ AssertionReason = (
     | UnexplainedAnomalies
     | AnomaliesNotReported
     | WritesVerified
-    | LedgerDoubt
+    | WriteAuditGap
 )
 """Any result of an assertion."""

@@ -12,7 +12,7 @@ from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.execution import ExecutionReason
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.statuses import ReasonCategory
-from raftchaos.model.weak_spots import Doubt, Passing
+from raftchaos.model.weak_spots import HeaderPropagation, UndecidedReason
 
 SetUnit = Literal["faults", "faultsAndPairs", "sets"]
 """The kind of sets that a count refers to."""
@@ -59,7 +59,7 @@ class SearchOutOfTime(BaseReason, frozen=True):
 class SetInDoubt(BaseReason, frozen=True):
     """The requests that met a set prove neither that it holds nor that it breaks the service."""
 
-    doubt: Doubt
+    doubt: UndecidedReason
 
 
 class SetRunEnded(BaseReason, frozen=True):
@@ -92,7 +92,7 @@ class ProxiesNotReached(BaseReason, frozen=True):
     """Requests could not bring the header that selects their faults to some proxies."""
 
     proxies: NameSample
-    passing: Passing
+    passing: HeaderPropagation
     header: str
     entry: str
     arrives_nowhere: bool

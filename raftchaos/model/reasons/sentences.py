@@ -10,10 +10,10 @@ import re
 from collections.abc import Iterable
 from typing import Final, assert_never
 
-from raftchaos.model.described import untouchable
-from raftchaos.model.explained import CATEGORY_HEADINGS, explained
+from raftchaos.model.described import describe_unreadable_connections
+from raftchaos.model.explained import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.model.probe_failure_messages import describe_failure
-from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
@@ -24,7 +24,7 @@ from raftchaos.model.statuses import (
     InterruptReason,
     ReasonCategory,
 )
-from raftchaos.model.weak_spots import NOWHERE, Doubt, Passing
+from raftchaos.model.weak_spots import HEADER_MISSING_MESSAGES, HeaderPropagation, UndecidedReason
 
 _SHORTEST_MENTIONED_MS: Final = 1000
 """Shorter outages are left out of summaries."""
@@ -52,17 +52,17 @@ _RESOURCES: Final = {
     "other": "amount",
 }
 _HEADER_PROBLEMS: Final = {
-    Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
-    Passing.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
-    Passing.SOMETIMES: "only some requests bring the header {header} to {proxies}: check retries and thread pools",
-    Passing.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
-    Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
+    HeaderPropagation.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
+    HeaderPropagation.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
+    HeaderPropagation.SOMETIMES: "only some requests bring the header {header} to {proxies}: check retries and thread pools",
+    HeaderPropagation.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
+    HeaderPropagation.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
 }
-_DOUBTS: Final = {
-    Doubt.NO_EFFECT: "a fault had no effect on most requests: choose one that fits its proxy, or give it `proxies`",
-    Doubt.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
-    Doubt.FAILS_SOMETIMES: "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`",
-    Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
+_UNDECIDED_CAUSES: Final = {
+    UndecidedReason.NO_EFFECT: "a fault had no effect on most requests: choose one that fits its proxy, or give it `proxies`",
+    UndecidedReason.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
+    UndecidedReason.FAILS_SOMETIMES: "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`",
+    UndecidedReason.RARE: "too few requests used them: send more, or raise `customersPercent`",
 }
 
 
@@ -182,8 +182,8 @@ def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
 def _steady_state(reason: steady_state.SteadyStateReason, plain: bool) -> str:
     if isinstance(reason, observations.Observation):
         return _observation(reason)
-    if isinstance(reason, steady_state.Interference):
-        return _interference(reason)
+    if isinstance(reason, steady_state.Confounder):
+        return _confounder(reason)
     if isinstance(reason, steady_state.FaultSummary):
         return f"{_exposure(reason.exposure)}, {_fault_summary(reason)}"
     if isinstance(reason, steady_state.RecoveryFinding):
@@ -226,14 +226,14 @@ def _proxy_fault(fault: str, proxies: NameSample) -> str:
     names = _names(proxies)
     if fault not in PROXY_FAULTS:
         return f"under {fault} on {names}"
-    phrase = f"{declared(fault).deed} "
+    phrase = f"{proxy_fault_type(fault).activity_phrase} "
     if proxies.total > 1:
         phrase = phrase.replace(" it was ", " it were ")
     phrase = phrase.replace(" it ", f" {names} ")
     return re.sub(r" its (\w+) ", lambda noun: f" the {noun[1]} of {names} ", phrase).strip()
 
 
-def _interference(reason: steady_state.Interference) -> str:
+def _confounder(reason: steady_state.Confounder) -> str:
     match reason:
         case steady_state.NodeAbsent(node, run_reason, after_ms):
             return _ABSENCES.get(run_reason, "{} was absent").format(node) + _after_fault_began(after_ms)
@@ -332,8 +332,8 @@ def _assertion(reason: assertions.AssertionReason) -> str:
         return _probe_assertion(reason)
     if isinstance(reason, assertions.ProxyAssertionReason):
         return _proxy_assertion(reason)
-    if isinstance(reason, assertions.LedgerDoubt):
-        return f"could not verify the writes of {_quoted(reason.load)}: {_ledger_doubt(reason)}"
+    if isinstance(reason, assertions.WriteAuditGap):
+        return f"could not verify the writes of {_quoted(reason.load)}: {_write_audit_gap(reason)}"
     match reason:
         case assertions.UnexplainedAnomalies(count, limit, example, example_node):
             text = f"{count or 'no'} {'anomaly' if count <= 1 else 'anomalies'} that no fault explains"
@@ -415,7 +415,7 @@ def _did_not_stop(proxy: str, rate: float) -> str:
     return f"requests to {proxy} did not stop ({rate:.2g} per second)"
 
 
-def _ledger_doubt(reason: assertions.LedgerDoubt) -> str:
+def _write_audit_gap(reason: assertions.WriteAuditGap) -> str:
     match reason:
         case assertions.LedgerNotCompared(_, node):
             return f"the task ended before {node} read them back, or its record of them was lost"
@@ -511,7 +511,7 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
 
 def _shortfall(shortfall: execution.AmountNotReached | execution.ConnectionsUnreadable) -> str:
     if isinstance(shortfall, execution.ConnectionsUnreadable):
-        return untouchable(shortfall.counts)
+        return describe_unreadable_connections(shortfall.counts)
     return f"reached {_percent(shortfall.share)} of the requested {_RESOURCES[shortfall.resource]}"
 
 
@@ -553,7 +553,7 @@ def _breaking_point(reason: execution.BreakingPoint) -> str:
 def _run_reason(run_reason: str, plain: bool) -> str:
     if not run_reason:
         return "unknown reason"
-    return explained(run_reason) if plain else run_reason
+    return explain_run_reason(run_reason) if plain else run_reason
 
 
 # ---- Search for weak spots
@@ -608,8 +608,8 @@ def _search_gap(reason: search.SearchGap, plain: bool) -> str:
     match reason:
         case search.ProxiesNotReached(proxies, passing, header, entry, arrives_nowhere):
             template = _HEADER_PROBLEMS.get(passing, "the header {header} does not work at {proxies}")
-            if arrives_nowhere and passing is Passing.DROPPED:
-                template = ": ".join(NOWHERE)
+            if arrives_nowhere and passing is HeaderPropagation.DROPPED:
+                template = ": ".join(HEADER_MISSING_MESSAGES)
             return template.format(header=header, entry=entry, proxies=_names(proxies))
         case search.SetsUndecided(count, total, unit, example, obstacle):
             if unit == "sets":
@@ -654,7 +654,7 @@ def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
             alternative = ", or `customersPercent`" if samples_customers else ""
             return f"the search ran out of time: raise `deadlineSeconds`{amount}{alternative}"
         case search.SetInDoubt(doubt):
-            return _DOUBTS.get(doubt, _DOUBTS[Doubt.RARE])
+            return _UNDECIDED_CAUSES.get(doubt, _UNDECIDED_CAUSES[UndecidedReason.RARE])
         case search.SetRunEnded(run_reason):
             return _run_reason(run_reason, plain)
         case search.BrokenSetHadIdleFault():

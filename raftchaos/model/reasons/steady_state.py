@@ -86,7 +86,7 @@ class OtherTasksActive(BaseReason, frozen=True):
     tasks: NameSample
 
 
-Interference = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
+Confounder = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
 """Any event that makes it impossible to attribute a failure to the intended faults."""
 
 
@@ -248,12 +248,12 @@ class Confounded(BaseReason, frozen=True):
     """A finding that a confounder may have caused."""
 
     finding: DuringFaults | RecoveryFinding | ClientSummary
-    interference: Interference
+    interference: Confounder
 
 
 SteadyStateReason = (
     Observation
-    | Interference
+    | Confounder
     | DuringFaults
     | StepNeverActive
     | FaultsStillActive

@@ -11,18 +11,20 @@ import zlib
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.core.tickets import Result
+from raftchaos.core.tickets import ResponseClass
 from raftchaos.proxy.counts import endpoint_of
-from raftchaos.proxy.heads import HEAD_END, Unclear
+from raftchaos.proxy.heads import HEAD_END, AmbiguousLengthError
 from raftchaos.proxy.http1 import ChunkedBody
 
-BEGINNING: Final = 4 * 1024
+INSPECTED_BODY_BYTES: Final = 4 * 1024
 
 _NOT_MODIFIED: Final = 304
-_LOCATION: Final = re.compile(rb"\nlocation:[ \t]*([^\r\n]*)", re.I).search
-_GZIP: Final = b"\x1f\x8b"
-_TROUBLE: Final = rb"(?:internal server error|internal error|service unavailable|bad gateway|something went wrong)"
-_LOOKS_WRONG: Final = re.compile(
+_SEARCH_LOCATION: Final = re.compile(rb"\nlocation:[ \t]*([^\r\n]*)", re.I).search
+_GZIP_MAGIC: Final = b"\x1f\x8b"
+_ERROR_PHRASES: Final = (
+    rb"(?:internal server error|internal error|service unavailable|bad gateway|something went wrong)"
+)
+_MATCH_ERROR_BODY: Final = re.compile(
     rb"\s*+(?:"
     # In JSON, only the outermost object counts: a correct list of jobs may include failed ones.
     rb'\{\s*(?:"[^"]*+"\s*:\s*(?:"[^"]*+"|[\w.+-]++)\s*,\s*){0,8}?"(?:'
@@ -31,12 +33,12 @@ _LOOKS_WRONG: Final = re.compile(
     rb'|status"\s*:\s*"(?:error|fail|failure)")'
     rb"|(?:error|exception|fatal error)(?::|\s*\Z)|traceback \(most recent|%b"
     rb"|<(?s:.{0,512}?)<(?:title|h1)>\s*(?:5[0-9][0-9] )?(?:error\s*<|%b)"
-    rb")" % (_TROUBLE, _TROUBLE),
+    rb")" % (_ERROR_PHRASES, _ERROR_PHRASES),
     re.I,
 ).match
 
 
-def body_says(response: bytes, *, status: int, chunked: bool, error_texts: Sequence[bytes]) -> Result:
+def classify_response(response: bytes, *, status: int, chunked: bool, error_texts: Sequence[bytes]) -> ResponseClass:
     """Return `FAILED`, `LOOKS_WRONG` or `SERVED` for a response.
 
     Args:
@@ -46,41 +48,41 @@ def body_says(response: bytes, *, status: int, chunked: bool, error_texts: Seque
         error_texts: The texts that mark a failure if they occur in the body or in a redirect's target.
     """
     head_end = HEAD_END.search(response)
-    body = response[head_end.end() : head_end.end() + BEGINNING] if head_end else b""
+    body = response[head_end.end() : head_end.end() + INSPECTED_BODY_BYTES] if head_end else b""
     if chunked:
-        body = _unchunked(body)
+        body = _dechunk(body)
     if error_texts:
-        searched_text = _location(response, status) + (_unzipped(body) if body.startswith(_GZIP) else body)
+        searched_text = _redirect_target(response, status) + (_gunzip(body) if body.startswith(_GZIP_MAGIC) else body)
         if any(text in searched_text for text in error_texts):
-            return Result.FAILED
+            return ResponseClass.FAILED
     # A redirect or a 4xx status may be correct. The search finds out whether it occurs only with a fault.
-    suspicious = status != _NOT_MODIFIED and (status >= 300 or _LOOKS_WRONG(body))
-    return Result.LOOKS_WRONG if suspicious else Result.SERVED
+    suspicious = status != _NOT_MODIFIED and (status >= 300 or _MATCH_ERROR_BODY(body))
+    return ResponseClass.LOOKS_WRONG if suspicious else ResponseClass.SERVED
 
 
-def form_of(response: bytes, status: int) -> int:
+def response_fingerprint(response: bytes, status: int) -> int:
     """Return a checksum of the status and, for a redirect, of its path pattern and first parameter name."""
-    path, _, query = _location(response, status).decode("latin-1").partition("?")
+    path, _, query = _redirect_target(response, status).decode("latin-1").partition("?")
     return zlib.crc32(f"{endpoint_of(str(status), path)}?{query.partition('=')[0]}".encode())
 
 
-def _location(response: bytes, status: int) -> bytes:
-    match = _LOCATION(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
+def _redirect_target(response: bytes, status: int) -> bytes:
+    match = _SEARCH_LOCATION(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
     return match[1] if match else b""
 
 
-def _unchunked(data: bytes) -> bytes:
+def _dechunk(data: bytes) -> bytes:
     reader = ChunkedBody()
-    reader.spans = []
+    reader.data_spans = []
     try:
-        reader.take(data, 0)
-    except Unclear:  # The request has failed in this case.
+        reader.consume(data, 0)
+    except AmbiguousLengthError:  # The request has failed in this case.
         return b""
-    return b"".join(data[begin:end] for begin, end in reader.spans)
+    return b"".join(data[begin:end] for begin, end in reader.data_spans)
 
 
-def _unzipped(data: bytes) -> bytes:
+def _gunzip(data: bytes) -> bytes:
     try:
-        return zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(data, BEGINNING)
+        return zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(data, INSPECTED_BODY_BYTES)
     except zlib.error:  # The body only starts like gzip.
         return data

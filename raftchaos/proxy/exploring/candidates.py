@@ -8,66 +8,66 @@ from __future__ import annotations
 
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.core.tickets import Injected
+from raftchaos.core.tickets import InjectionCounts
 from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.problem_text import format_problem
-from raftchaos.model.proxy_faults.explore import ON_BYTES, validate_candidate
+from raftchaos.model.proxy_faults.explore import BYTE_STREAM_TYPES, validate_candidate
 from raftchaos.model.weak_spots import Candidate
-from raftchaos.proxy.commands import UPSTREAM, Ending
+from raftchaos.proxy.commands import UPSTREAM, CloseMode
 from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.http1_messages import Exchange, Watcher
-from raftchaos.proxy.toxic import FAULTS, Chunks, Client, Effect, Fault, Toxic
+from raftchaos.proxy.http1_messages import Exchange, ExchangeObserver
+from raftchaos.proxy.toxic import FAULTS, ClientInfo, EffectCounters, TimedChunks, Toxic, TrafficFault
 
-_OF_HTTP: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
+_HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
 
 
-class Tally(Effect, Watcher):
+class CandidateEffect(EffectCounters, ExchangeObserver):
     """Counts the changes that one candidate makes and the responses to its requests.
 
     All effects are also forwarded to the effect of the whole search.
     """
 
-    __slots__ = ("_answered", "_changed", "_place", "_whole")
+    __slots__ = ("_answered", "_changed", "_fault_index", "_search_effect")
 
-    def __init__(self, fault_index: int, search_effect: Effect) -> None:
+    def __init__(self, fault_index: int, search_effect: EffectCounters) -> None:
         super().__init__()
-        self._place = fault_index
-        self._whole = search_effect
+        self._fault_index = fault_index
+        self._search_effect = search_effect
         self._changed = self._answered = 0
 
-    def delay(self, seconds: float, what: str = "") -> None:
+    def add_delay(self, seconds: float, what: str = "") -> None:
         self._changed += bool(what)
-        self._whole.delay(seconds, what)
+        self._search_effect.add_delay(seconds, what)
 
     def add(self, name: str, amount: float = 1) -> None:
-        self._whole.add(name, amount)
+        self._search_effect.add(name, amount)
 
     def touch(self, name: str, amount: float = 1) -> None:
         self._changed += bool(amount)
-        self._whole.touch(name, amount)
+        self._search_effect.touch(name, amount)
 
-    def ended(self, status: int, seconds: float) -> None:
+    def on_complete(self, status: int, seconds: float) -> None:
         self._answered += bool(status)
 
-    def take(self) -> Injected | None:
+    def take_counts(self) -> InjectionCounts | None:
         """Return and reset the counts, or return None if both are zero."""
         changed = self._changed
         answered = self._answered
         self._changed = 0
         self._answered = 0
-        return Injected(self._place, changed, answered) if changed or answered else None
+        return InjectionCounts(self._fault_index, changed, answered) if changed or answered else None
 
 
-class PerRequest(NamedTuple):
+class RequestFaults(NamedTuple):
     """The faults that implement a candidate for one HTTP/1.1 request and for one gRPC call."""
 
-    http: Fault
-    grpc: Fault | None
-    tally: Tally
+    http: TrafficFault
+    grpc: TrafficFault | None
+    effect: CandidateEffect
 
 
-def per_request(candidate: Candidate, seed: int, effect: Tally) -> PerRequest:
+def build_request_faults(candidate: Candidate, seed: int, effect: CandidateEffect) -> RequestFaults:
     """Build the faults for requests whose trial token names this candidate.
 
     Raises:
@@ -76,10 +76,10 @@ def per_request(candidate: Candidate, seed: int, effect: Tally) -> PerRequest:
     fault = _decode(candidate)
     http = over_http(fault, in_turns=candidate.everybody)
     grpc = over_grpc(fault)
-    return PerRequest(_build(http, seed), grpc and _build(grpc, seed), effect)
+    return RequestFaults(_build(http, seed), grpc and _build(grpc, seed), effect)
 
 
-def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
+def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:
     """Build the faults that apply this candidate to all traffic.
 
     Raises:
@@ -87,9 +87,9 @@ def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
     """
     fault = _decode(candidate)
     http = over_http(fault, in_turns=candidate.everybody)
-    grpc = None if candidate.type in ON_BYTES else over_grpc(fault)
+    grpc = None if candidate.type in BYTE_STREAM_TYPES else over_grpc(fault)
     faults = [_build(variant, seed) for variant in (http, grpc) if variant is not None]
-    return [*faults, _ResetOthers(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
+    return [*faults, _ResetNonHttp(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
 
 
 def _decode(candidate: Candidate) -> CandidateFault:
@@ -98,37 +98,37 @@ def _decode(candidate: Candidate) -> CandidateFault:
     return decode_candidate(candidate)
 
 
-def _build(fault: CandidateFault, seed: int) -> Fault:
+def _build(fault: CandidateFault, seed: int) -> TrafficFault:
     return FAULTS[fault.type](fault.parameters, seed)
 
 
-class _ResetOthers(Fault):
+class _ResetNonHttp(TrafficFault):
     """Resets the connections of protocols other than HTTP, as their equivalent of an HTTP error."""
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic:
-        return _ResetOthersToxic(self)
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
+        return _ResetNonHttpToxic(self)
 
 
-class _ResetOthersToxic(Toxic):
+class _ResetNonHttpToxic(Toxic):
     __slots__ = ("_fault",)
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: Fault) -> None:
+    def __init__(self, fault: TrafficFault) -> None:
         super().__init__()
         self._fault = fault
 
     @property
-    def on_bytes(self) -> bool:
+    def acts_on_bytes_only(self) -> bool:
         return False  # HTTP requests are not affected.
 
-    def not_http(self, kind: str, count: int = 1) -> None:
-        if self.ending is None and not kind.startswith(_OF_HTTP):
-            self.ending = Ending.RESET
+    def on_not_http(self, kind: str, count: int = 1) -> None:
+        if self.close_mode is None and not kind.startswith(_HTTP_RELATED_KINDS):
+            self.close_mode = CloseMode.RESET
             self._fault.effect.touch("connections")
 
     def shapes(self, direction: int) -> bool:
         return direction == UPSTREAM
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        return [(at if self.ending is None else NEVER, data)]
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        return [(at if self.close_mode is None else NEVER, data)]

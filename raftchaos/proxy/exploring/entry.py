@@ -13,24 +13,24 @@ from typing import ClassVar, Final
 
 from raftchaos import limits
 from raftchaos.core.measures.cells import OTHER
-from raftchaos.core.tickets import AtEndpoint, Deal, Ended, Result, Seen
+from raftchaos.core.tickets import Assignment, NonParticipantCounts, ResponseClass, TrialOutcome, TrialReport
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.weak_spots import PROBE_HEADER, Exploration
-from raftchaos.proxy.calls import Call, Touch
-from raftchaos.proxy.counts import endpoint_of, failed
-from raftchaos.proxy.exploring.bodies import BEGINNING, body_says, form_of
-from raftchaos.proxy.exploring.choosing import Choosing
-from raftchaos.proxy.exploring.member import Member
+from raftchaos.proxy.calls import Http2Stream, StreamAction
+from raftchaos.proxy.counts import endpoint_of, is_failure
+from raftchaos.proxy.exploring.bodies import INSPECTED_BODY_BYTES, classify_response, response_fingerprint
+from raftchaos.proxy.exploring.choosing import ParticipantSelector
+from raftchaos.proxy.exploring.member import TrialHeaderCodec
 from raftchaos.proxy.heads import RequestHead
-from raftchaos.proxy.http1_messages import Exchange, Watcher
+from raftchaos.proxy.http1_messages import Exchange, ExchangeObserver
 from raftchaos.proxy.matching import path_of
-from raftchaos.proxy.toxic import Answer, Client, Fault, Toxic
-from raftchaos.records.record import INTEGER
+from raftchaos.proxy.toxic import ClientInfo, FaultResponse, Toxic, TrafficFault
+from raftchaos.records.record import MAX_INT64
 
-_COUNTED: Final = 1_000
+_MAX_COUNTED_ENDPOINTS: Final = 1_000
 """The limit between two reports. Requests to further endpoints count as `OTHER`."""
-_REPORTED: Final = 4 * limits.EXPLORE_ENDPOINTS
-_CHECKS: Final = re.compile(
+_MAX_REPORTED_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
+_SEARCH_HEALTH_CHECK: Final = re.compile(
     rb"\n(?:%s:|user-agent: *(?:kube-probe|elb-healthchecker|googlehc|envoy/hc|consul health))"
     % PROBE_HEADER.lower().encode(),
     re.I,
@@ -41,149 +41,172 @@ taken out of service.
 _GRPC_HEALTH: Final = b"/grpc.health."
 
 
-class _Others(Watcher):
+class _NonParticipantWatcher(ExchangeObserver):
     """Counts a request without a trial token when it ends."""
 
     __slots__ = ("_endpoint", "_entry")
 
-    def __init__(self, entry: Entry, endpoint: str) -> None:
+    def __init__(self, entry: SearchEntry, endpoint: str) -> None:
         self._entry = entry
         self._endpoint = endpoint
 
-    def ended(self, status: int, seconds: float) -> None:
-        counts_by_endpoint = self._entry.others
+    def on_complete(self, status: int, seconds: float) -> None:
+        counts_by_endpoint = self._entry.non_participants
         counts = counts_by_endpoint.get(self._endpoint)
         if counts is None:
             counts = counts_by_endpoint.setdefault(
-                self._endpoint if len(counts_by_endpoint) < _COUNTED else OTHER, [0, 0]
+                self._endpoint if len(counts_by_endpoint) < _MAX_COUNTED_ENDPOINTS else OTHER, [0, 0]
             )
         counts[0] += 1
-        counts[1] += failed(status) or seconds > self._entry.late
+        counts[1] += is_failure(status) or seconds > self._entry.late_seconds
 
 
-class _Participant(Watcher):
+class _ParticipantWatcher(ExchangeObserver):
     """Captures the start of the response to a request with a trial token, and records the trial's outcome."""
 
-    __slots__ = ("_chunked", "_entry", "_heard", "_room", "apart", "began", "number")
+    __slots__ = (
+        "_capture_limit",
+        "_chunked",
+        "_entry",
+        "_response_start",
+        "excluded_from_stats",
+        "number",
+        "started_at",
+    )
 
-    def __init__(self, entry: Entry, number: int, now: float, apart: bool) -> None:
+    def __init__(self, entry: SearchEntry, number: int, now: float, apart: bool) -> None:
         self._entry = entry
         self.number = number
-        self.began = now
-        self.apart = apart  # type: ignore[misc]
-        self._heard = b""
-        self._room = 0
+        self.started_at = now
+        self.excluded_from_stats = apart  # type: ignore[misc]
+        self._response_start = b""
+        self._capture_limit = 0
         self._chunked = False
 
-    def hear(self, exchange: Exchange, data: bytes) -> None:
-        if self._heard:
-            self._heard += data[: self._room - len(self._heard)]
+    def on_response_data(self, exchange: Exchange, data: bytes) -> None:
+        if self._response_start:
+            self._response_start += data[: self._capture_limit - len(self._response_start)]
         elif exchange.status:  # An interim response has no status.
-            self._room = data.find(b"\r\n\r\n") + 4 + BEGINNING
-            self._heard = data[: self._room]
+            self._capture_limit = data.find(b"\r\n\r\n") + 4 + INSPECTED_BODY_BYTES
+            self._response_start = data[: self._capture_limit]
             self._chunked = exchange.response is not None and exchange.response.chunked
 
-    def ended(self, status: int, seconds: float) -> None:
+    def on_complete(self, status: int, seconds: float) -> None:
         entry = self._entry
-        if entry.open.pop(self.number, None) is None:  # The trial has already been reported as late.
+        if entry.in_flight.pop(self.number, None) is None:  # The trial has already been reported as late.
             return
-        result = Result.FAILED
-        if not failed(status):
-            result = body_says(self._heard, status=status, chunked=self._chunked, error_texts=entry.error_texts)
-        if seconds > entry.late and result is not Result.FAILED:
-            result = Result.LATE
-        form = form_of(self._heard, status) if result is Result.LOOKS_WRONG else 0
-        entry.ended.append(Ended(self.number, result, seconds * 1000, form))
+        result = ResponseClass.FAILED
+        if not is_failure(status):
+            result = classify_response(
+                self._response_start, status=status, chunked=self._chunked, error_texts=entry.error_texts
+            )
+        if seconds > entry.late_seconds and result is not ResponseClass.FAILED:
+            result = ResponseClass.LATE
+        form = response_fingerprint(self._response_start, status) if result is ResponseClass.LOOKS_WRONG else 0
+        entry.outcomes.append(TrialOutcome(self.number, result, seconds * 1000, form))
 
 
-class Entry(Fault):
+class SearchEntry(TrafficFault):
     """The component of the `explore` fault that runs on the entry proxy."""
 
-    def __init__(self, exploration: Exploration, codec: Member, seed: int) -> None:
+    def __init__(self, exploration: Exploration, codec: TrialHeaderCodec, seed: int) -> None:
         super().__init__(ProxyParameters(), seed)
-        self._member = codec
-        self._choosing = Choosing(exploration.customers_share, seed)
+        self._codec = codec
+        self._selector = ParticipantSelector(exploration.customers_share, seed)
         self._until = 0.0  # The trial tokens expire at this time.
-        self._patience = (exploration.late_ms or 1000 * limits.EXPLORE_PATIENCE) / 1000 + limits.EXPLORE_PATIENCE
-        self.late = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
+        self._request_timeout = (
+            exploration.late_ms or 1000 * limits.TRIAL_GRACE_SECONDS
+        ) / 1000 + limits.TRIAL_GRACE_SECONDS
+        self.late_seconds = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
         self.error_texts = [text.encode() for text in exploration.error_texts]
-        self.open: dict[int, _Participant] = {}
+        self.in_flight: dict[int, _ParticipantWatcher] = {}
         """The unfinished participants, by trial number."""
-        self.ended: list[Ended] = []
-        self.others: dict[str, list[int]] = {}
+        self.outcomes: list[TrialOutcome] = []
+        self.non_participants: dict[str, list[int]] = {}
         """For each endpoint, the numbers of finished and of failed or late requests that had no token."""
 
-    def exchange(self, assignment: Deal | None, now: float, sent_at: float) -> Seen:
+    def exchange(self, assignment: Assignment | None, now: float, sent_at: float) -> TrialReport:
         """Apply a new assignment, if any, and return the entry's part of the report. See `Explore.exchange`."""
         unused: list[int] = []
         if assignment is not None:
-            unused = self._choosing.replace(assignment.hands)
-            self._until = sent_at + limits.EXPLORE_TICKET_LIFE
+            unused = self._selector.replace(assignment.endpoints)
+            self._until = sent_at + limits.TRIAL_LIFETIME
         elif now >= self._until:
-            unused = self._choosing.replace(())
+            unused = self._selector.replace(())
         for participant in [
-            participant for participant in self.open.values() if now - participant.began > self._patience
+            participant
+            for participant in self.in_flight.values()
+            if now - participant.started_at > self._request_timeout
         ]:
-            del self.open[participant.number]
-            self.ended.append(Ended(participant.number, Result.LATE, (now - participant.began) * 1000))
-        outcomes = self.ended
-        self.ended = []
-        oldest_open_trial = min(self.open, default=INTEGER)
-        return Seen(
-            ended=tuple(outcomes), unused=tuple(unused), endpoints=self._take_others(), open_from=oldest_open_trial
+            del self.in_flight[participant.number]
+            self.outcomes.append(
+                TrialOutcome(participant.number, ResponseClass.LATE, (now - participant.started_at) * 1000)
+            )
+        outcomes = self.outcomes
+        self.outcomes = []
+        oldest_open_trial = min(self.in_flight, default=MAX_INT64)
+        return TrialReport(
+            outcomes=tuple(outcomes),
+            unused=tuple(unused),
+            endpoints=self._take_non_participants(),
+            oldest_open_trial=oldest_open_trial,
         )
 
-    def _take_others(self) -> tuple[AtEndpoint, ...]:
+    def _take_non_participants(self) -> tuple[NonParticipantCounts, ...]:
         """Return and reset the counts of the busiest endpoints, with all others summed up as `OTHER`."""
-        counts_by_endpoint = self.others
-        self.others = {}
+        counts_by_endpoint = self.non_participants
+        self.non_participants = {}
         remainder = [counts_by_endpoint.pop(OTHER)] if OTHER in counts_by_endpoint else []
         busiest = sorted(counts_by_endpoint.items(), key=lambda item: -item[1][0])
-        remainder += [counts for _, counts in busiest[_REPORTED:]]
-        reported = busiest[:_REPORTED]
+        remainder += [counts for _, counts in busiest[_MAX_REPORTED_ENDPOINTS:]]
+        reported = busiest[:_MAX_REPORTED_ENDPOINTS]
         if remainder:
             reported.append((OTHER, [sum(column) for column in zip(*remainder, strict=True)]))
-        return tuple(AtEndpoint(endpoint, *counts) for endpoint, counts in reported)
+        return tuple(NonParticipantCounts(endpoint, *counts) for endpoint, counts in reported)
 
-    def admit(self, request: Exchange | Call, now: float) -> None:
+    def admit(self, request: Exchange | Http2Stream, now: float) -> None:
         """Remove foreign tokens from an incoming request, and attach a trial token if the request takes part."""
-        request.head = head = self._member.removed(request.head)
-        if head.upgrade or not head.plain or _is_check(head):
+        request.head = head = self._codec.remove_tokens(request.head)
+        if head.upgrade or not head.well_formed or _is_health_check(head):
             return
         endpoint = endpoint_of(head.method, path_of(head))
-        token = self._choosing.ticket(endpoint if now < self._until else "")
+        token = self._selector.select(endpoint if now < self._until else "")
         if token is None:
-            request.watcher = _Others(self, endpoint)
+            request.observer = _NonParticipantWatcher(self, endpoint)
             return
-        request.head = self._member.added(head, self._member.text(token))
-        request.watcher = self.open[token.number] = _Participant(self, token.number, now, bool(token.faults))
+        request.head = self._codec.add_token(head, self._codec.encode_token(token))
+        request.observer = self.in_flight[token.number] = _ParticipantWatcher(
+            self, token.number, now, bool(token.faults)
+        )
         self.effect.touch("participants")
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic:
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
         return _EntryToxic(self)
 
 
-def _is_check(head: RequestHead) -> bool:
+def _is_health_check(head: RequestHead) -> bool:
     if isinstance(head.fields, bytes):
-        return _CHECKS(head.fields) is not None
-    return head.target.startswith(_GRPC_HEALTH) or any(_CHECKS(b"\n%s:%s" % field) for field in head.fields)
+        return _SEARCH_HEALTH_CHECK(head.fields) is not None
+    return head.target.startswith(_GRPC_HEALTH) or any(
+        _SEARCH_HEALTH_CHECK(b"\n%s:%s" % field) for field in head.fields
+    )
 
 
 class _EntryToxic(Toxic):
     __slots__ = ("_entry",)
 
-    http: ClassVar[bool] = True
-    calls: ClassVar[bool] = True
+    acts_on_requests: ClassVar[bool] = True
+    acts_on_calls: ClassVar[bool] = True
 
-    def __init__(self, entry: Entry) -> None:
+    def __init__(self, entry: SearchEntry) -> None:
         super().__init__()
         self._entry = entry
 
-    def request(self, exchange: Exchange, now: float) -> Answer | None:
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
         self._entry.admit(exchange, now)
         return None
 
-    def call(self, call: Call, *, fresh: bool) -> Touch | None:
+    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
         if fresh:
-            self._entry.admit(call, call.began)
+            self._entry.admit(call, call.started_at)
         return None

@@ -13,12 +13,12 @@ from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.bandwidth import BandwidthParameters
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 _SLICE_SECONDS = 0.01
 """The time that one slice occupies the link. Short slices keep the flow even."""
-_SLICE_LEAST = 256
-_FELT = 0.001
+_MIN_SLICE_BYTES = 256
+_MIN_COUNTED_DELAY_SECONDS = 0.001
 """Data that is delayed by less than this has not reached the limit, and is not counted as affected."""
 _WINDOW_SECONDS = 0.5
 """The amount of traffic that may be buffered. It is enough to keep the flow steady when a timer fires late."""
@@ -27,29 +27,34 @@ _WINDOW_SECONDS = 0.5
 class BandwidthToxic(ConnectionToxic["Bandwidth"]):
     """Paces the data of one connection."""
 
-    __slots__ = ("_free",)
+    __slots__ = ("_link_free_at",)
 
     def __init__(self, fault: Bandwidth, position: int) -> None:
         super().__init__(fault, position)
         # For each direction, the time at which the link is free again.
-        self._free = fault.shared_link_free_at or [0.0, 0.0]
+        self._link_free_at = fault.shared_link_free_at or [0.0, 0.0]
 
-    def window(self, direction: int) -> int:
-        return int(min(max(limits.PROXY_SHAPED / 4, self.fault.rate * _WINDOW_SECONDS), limits.PROXY_DELAYED))
+    def buffer_limit(self, direction: int) -> int:
+        return int(
+            min(
+                max(limits.MAX_SHAPED_BYTES / 4, self.fault.bytes_per_second * _WINDOW_SECONDS),
+                limits.MAX_DELAYED_BYTES,
+            )
+        )
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         fault = self.fault
-        free_at = max(self._free[direction], at)
-        chunks: Chunks = []
-        for start in range(0, len(data), fault.slice):
-            piece = data[start : start + fault.slice] if len(data) > fault.slice else data
-            free_at += len(piece) / fault.rate  # The time at which its last byte arrives.
+        free_at = max(self._link_free_at[direction], at)
+        chunks: TimedChunks = []
+        for start in range(0, len(data), fault.slice_bytes):
+            piece = data[start : start + fault.slice_bytes] if len(data) > fault.slice_bytes else data
+            free_at += len(piece) / fault.bytes_per_second  # The time at which its last byte arrives.
             chunks.append((free_at, piece))
-        self._free[direction] = free_at
-        if free_at - at >= _FELT:
+        self._link_free_at[direction] = free_at
+        if free_at - at >= _MIN_COUNTED_DELAY_SECONDS:
             fault.effect.touch("bytes", len(data))
         return chunks
 
@@ -58,17 +63,17 @@ class Bandwidth(ConnectionFault):
     """Limits the throughput of each connection, or of all connections of the proxy together."""
 
     type: ClassVar[str] = "bandwidth"
-    seen_as: ClassVar[str] = SHAPED
-    counts: ClassVar[str] = "connections"  # `touched` counts bytes.
+    event_type: ClassVar[str] = SHAPED
+    event_counter: ClassVar[str] = "connections"  # `touched` counts bytes.
 
     def __init__(self, parameters: BandwidthParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.rate = 1000 * parameters.kilobytes_per_second
-        self.slice = max(_SLICE_LEAST, int(self.rate * _SLICE_SECONDS))
+        self.bytes_per_second = 1000 * parameters.kilobytes_per_second
+        self.slice_bytes = max(_MIN_SLICE_BYTES, int(self.bytes_per_second * _SLICE_SECONDS))
         self.shared_link_free_at = [0.0, 0.0] if parameters.shared_by == "proxy" else None
         """For each direction, the time at which the shared link is free again; None if connections share no link."""
         self.directions = DIRECTIONS[parameters.direction]
 
-    def touch(self, position: int, client: Client, now: float) -> BandwidthToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> BandwidthToxic:
         self.effect.add("connections")
         return BandwidthToxic(self, position)

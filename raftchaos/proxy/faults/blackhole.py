@@ -9,58 +9,58 @@ from typing import ClassVar
 
 from raftchaos import limits
 from raftchaos.model.proxy_faults.blackhole import BlackholeParameters
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.delayline import NEVER
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 
 class BlackholeToxic(ConnectionToxic["Blackhole"]):
     """Holds back the data of one connection until the fault is reverted."""
 
-    __slots__ = ("_touched",)
+    __slots__ = ("_is_counted",)
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
     def __init__(self, fault: Blackhole, position: int, now: float) -> None:
         super().__init__(fault, position)
-        self._touched = False
-        if fault.close_after:
-            self.wake_at = now + fault.close_after
+        self._is_counted = False
+        if fault.close_after_seconds:
+            self.wake_at = now + fault.close_after_seconds
 
-    def window(self, direction: int) -> int:
-        return limits.PROXY_SHAPED
+    def buffer_limit(self, direction: int) -> int:
+        return limits.MAX_SHAPED_BYTES
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        self._touch()
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        self._count_connection()
         self.fault.effect.add("bytes", len(data))
         return [(NEVER, data)]
 
-    def end(self, direction: int, at: float) -> float:
+    def end_due_at(self, direction: int, at: float) -> float:
         if direction not in self.fault.directions:
             return at
-        self._touch()
+        self._count_connection()
         return NEVER
 
-    def wake(self, now: float) -> None:
+    def on_wake(self, now: float) -> None:
         self.wake_at = NEVER
-        self._touch()
+        self._count_connection()
         self.fault.effect.add("closed")
-        self.ending = Ending.HANG_UP
+        self.close_mode = CloseMode.HANG_UP
 
-    def leave(self, now: float) -> None:
-        if self.fault.closes:
-            self._touch()
+    def on_revert(self, now: float) -> None:
+        if self.fault.closes_on_revert:
+            self._count_connection()
             self.fault.effect.add("closed")
-            self.ending = Ending.HANG_UP
+            self.close_mode = CloseMode.HANG_UP
 
-    def _touch(self) -> None:
-        if not self._touched:
-            self._touched = True
+    def _count_connection(self) -> None:
+        if not self._is_counted:
+            self._is_counted = True
             self.fault.effect.touch("connections")
 
 
@@ -69,25 +69,25 @@ class DroppingBlackholeToxic(BlackholeToxic):
 
     __slots__ = ()
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         super().shape(direction, exchange, at, data)
-        if self.fault.close_after:
-            self.wake_at = at + self.fault.close_after
+        if self.fault.close_after_seconds:
+            self.wake_at = at + self.fault.close_after_seconds
         return []
 
-    def end(self, direction: int, at: float) -> float:
+    def end_due_at(self, direction: int, at: float) -> float:
         self.wake_at = NEVER
         return at
 
-    def wake(self, now: float) -> None:
-        super().wake(now)
-        self.cut = Ending.CLOSE
-        self.ending = None
+    def on_wake(self, now: float) -> None:
+        super().on_wake(now)
+        self.cut_mode = CloseMode.CLOSE
+        self.close_mode = None
 
-    def leave(self, now: float) -> None:
-        super().leave(now)
-        self.cut = None if self.ending is None else Ending.CLOSE
-        self.ending = None
+    def on_revert(self, now: float) -> None:
+        super().on_revert(now)
+        self.cut_mode = None if self.close_mode is None else CloseMode.CLOSE
+        self.close_mode = None
 
 
 class Blackhole(ConnectionFault):
@@ -97,14 +97,14 @@ class Blackhole(ConnectionFault):
 
     def __init__(self, parameters: BlackholeParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.close_after = parameters.close_after_ms / 1000
-        self.closes = parameters.afterwards == "close"
-        self._drops = parameters.data == "dropped"
+        self.close_after_seconds = parameters.close_after_ms / 1000
+        self.closes_on_revert = parameters.afterwards == "close"
+        self._drops_data = parameters.data == "dropped"
         self.directions = DIRECTIONS[parameters.direction]
 
-    def replaced(self) -> None:
-        self.closes = False
+    def on_replaced(self) -> None:
+        self.closes_on_revert = False
 
-    def touch(self, position: int, client: Client, now: float) -> BlackholeToxic:
-        toxic_class = DroppingBlackholeToxic if self._drops else BlackholeToxic
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> BlackholeToxic:
+        toxic_class = DroppingBlackholeToxic if self._drops_data else BlackholeToxic
         return toxic_class(self, position, now)

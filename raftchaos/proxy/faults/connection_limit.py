@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.connection_limit import ConnectionLimitParameters
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import Client
+from raftchaos.proxy.toxic import ClientInfo
 
 
 class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
@@ -15,10 +15,10 @@ class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
 
     __slots__ = ()
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
-    def closed(self) -> None:
-        if self.ending is None:
+    def on_close(self) -> None:
+        if self.close_mode is None:
             self.fault.open_connections -= 1
 
 
@@ -29,14 +29,14 @@ class ConnectionLimit(ConnectionFault):
 
     def __init__(self, parameters: ConnectionLimitParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._most = parameters.max_connections
+        self._max_connections = parameters.max_connections
         self.open_connections = 0
 
-    def touch(self, position: int, client: Client, now: float) -> ConnectionLimitToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionLimitToxic:
         toxic = ConnectionLimitToxic(self, position)
-        if client.fresh and self.open_connections >= self._most:
+        if client.is_new and self.open_connections >= self._max_connections:
             self.effect.touch("connections")
-            toxic.ending = Ending.RESET
+            toxic.close_mode = CloseMode.RESET
         else:
             self.open_connections += 1
         return toxic

@@ -11,9 +11,9 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.connection_refused import ConnectionRefusedParameters
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import Client
+from raftchaos.proxy.toxic import ClientInfo
 
 
 class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
@@ -21,12 +21,12 @@ class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
 
     __slots__ = ()
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
     def __init__(self, fault: ConnectionRefused, position: int) -> None:
         super().__init__(fault, position)
-        fault.meet(1)
-        self.ending = Ending.RESET
+        fault.record_resets(1)
+        self.close_mode = CloseMode.RESET
 
 
 class ConnectionRefused(ConnectionFault):
@@ -36,16 +36,16 @@ class ConnectionRefused(ConnectionFault):
 
     def __init__(self, parameters: ConnectionRefusedParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.refuses = self.probability == 1 and self.sample is None and parameters.match is None
+        self.refuses_all = self.probability == 1 and self.sample is None and parameters.match is None
         """Whether the fault applies to all connections, in which case the listener refuses them and no toxic is needed.
         """
-        self.met = parameters.unseen
+        self.may_close_port = parameters.unseen
         """Whether the port may be closed: a client has been refused, or no evidence of one is needed."""
 
-    def meet(self, count: int) -> None:
+    def record_resets(self, count: int) -> None:
         """Record that `count` connections were reset."""
-        self.met = True
+        self.may_close_port = True
         self.effect.touch("connections", count)
 
-    def touch(self, position: int, client: Client, now: float) -> ConnectionRefusedToxic | None:
-        return ConnectionRefusedToxic(self, position) if client.fresh and not self.refuses else None
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionRefusedToxic | None:
+        return ConnectionRefusedToxic(self, position) if client.is_new and not self.refuses_all else None

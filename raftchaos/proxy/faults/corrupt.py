@@ -8,35 +8,37 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.corrupt import CorruptParameters
-from raftchaos.proxy.chance import Damage, draw
+from raftchaos.proxy.chance import ByteCorruptor, draw
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 
 class CorruptToxic(ConnectionToxic["Corrupt"]):
     """Corrupts the data of one connection."""
 
-    __slots__ = ("_bursts", "_damage")
+    __slots__ = ("_burst_count", "_corruptors")
 
     def __init__(self, fault: Corrupt, position: int) -> None:
         super().__init__(fault, position)
-        self._bursts = 0
-        self._damage = [Damage(fault.rate, fault.mode, fault.seed, position, direction) for direction in (0, 1)]
+        self._burst_count = 0
+        self._corruptors = [
+            ByteCorruptor(fault.rate, fault.mode, fault.seed, position, direction) for direction in (0, 1)
+        ]
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        self._bursts += 1
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        self._burst_count += 1
         fault = self.fault
         if fault.mode == "truncation":
-            if len(data) < 2 or draw(fault.seed, self.position, "burst", self._bursts) >= fault.rate:
+            if len(data) < 2 or draw(fault.seed, self.position, "burst", self._burst_count) >= fault.rate:
                 return [(at, data)]
             half = len(data) // 2
             fault.effect.touch("bytes", len(data) - half)
             return [(at, data[:half])]
-        data, corrupted_bytes = self._damage[direction].apply(data)
+        data, corrupted_bytes = self._corruptors[direction].apply(data)
         if corrupted_bytes:
             fault.effect.touch("bytes", corrupted_bytes)
         return [(at, data)]
@@ -46,7 +48,7 @@ class Corrupt(ConnectionFault):
     """Corrupts data regardless of its protocol. `rate` is the share of bytes or, for truncation, of bursts."""
 
     type: ClassVar[str] = "corrupt"
-    counts: ClassVar[str] = "connections"  # `touched` counts bytes.
+    event_counter: ClassVar[str] = "connections"  # `touched` counts bytes.
 
     def __init__(self, parameters: CorruptParameters, seed: int) -> None:
         super().__init__(parameters, seed)
@@ -54,6 +56,6 @@ class Corrupt(ConnectionFault):
         self.rate = parameters.rate
         self.directions = DIRECTIONS[parameters.direction]
 
-    def touch(self, position: int, client: Client, now: float) -> CorruptToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> CorruptToxic:
         self.effect.add("connections")
         return CorruptToxic(self, position)

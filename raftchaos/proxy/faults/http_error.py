@@ -7,18 +7,18 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.provider_errors import Shape, error_of
+from raftchaos.model.provider_errors import ProviderErrorResponse, provider_error_response
 from raftchaos.model.proxy_faults.http_error import HttpErrorParameters
-from raftchaos.proxy.calls import Call
+from raftchaos.proxy.calls import Http2Stream
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.heads import RequestHead
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import TEXT, HttpFault, HttpToxic
+from raftchaos.proxy.http_fault import PLAIN_TEXT, HttpFault, HttpToxic
 from raftchaos.proxy.lru import LruTable
-from raftchaos.proxy.matching import Key
-from raftchaos.proxy.toxic import Answer, Client, Toxic
+from raftchaos.proxy.matching import ClientKey
+from raftchaos.proxy.toxic import ClientInfo, FaultResponse, Toxic
 
-_BODY = "raftchaos: this error was injected by an experiment\n"
+_DEFAULT_BODY = "raftchaos: this error was injected by an experiment\n"
 
 
 class HttpErrorToxic(HttpToxic["HttpError"]):
@@ -26,13 +26,13 @@ class HttpErrorToxic(HttpToxic["HttpError"]):
 
     __slots__ = ()
 
-    def request(self, exchange: Exchange, now: float) -> Answer | None:
-        if not self.picks(exchange):
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
+        if not self.selects(exchange):
             return None
         fault = self.fault
         fault.effect.touch("requests")
-        response = fault.error(fault.status(self._position, self._count), exchange.head)
-        return Answer(response, now + fault.delay if fault.delay else 0.0)
+        response = fault.error_response(fault.draw_status(self._position, self._request_number), exchange.head)
+        return FaultResponse(response, now + fault.delay_seconds if fault.delay_seconds else 0.0)
 
 
 class HttpError(HttpFault):
@@ -47,67 +47,76 @@ class HttpError(HttpFault):
 
     def __init__(self, parameters: HttpErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._codes = parameters.codes()
-        self._shape = Shape(parameters.content_type or TEXT, _BODY if parameters.body is None else parameters.body, {})
+        self._status_codes = parameters.possible_status_codes()
+        self._custom_error = ProviderErrorResponse(
+            parameters.content_type or PLAIN_TEXT, _DEFAULT_BODY if parameters.body is None else parameters.body, {}
+        )
         self._provider = parameters.provider
         self._headers = parameters.headers or {}
-        self.delay = parameters.delay_ms / 1000
+        self.delay_seconds = parameters.delay_ms / 1000
         """The delay before the error is sent. If the fault is reverted meanwhile, it is sent immediately."""
         self._pattern = parameters.pattern
-        self._errors = parameters.errors_in_row
-        self._passes = parameters.passes_in_row or 0
-        self._per = Key(parameters.per)
+        self._errors_in_row = parameters.errors_in_row
+        self._passes_in_row = parameters.passes_in_row or 0
+        self._client_key = ClientKey(parameters.per)
         self._errors_left_in_burst = 0
         self._requests_by_client = LruTable[int]()
-        self._errors_made: dict[tuple[int, bool, bool], bytes] = {}
+        self._response_cache: dict[tuple[int, bool, bool], bytes] = {}
 
-    def error(self, status: int, request: RequestHead) -> bytes:
+    def error_response(self, status: int, request: RequestHead) -> bytes:
         """Return the encoded response with this status. There are few distinct responses, so they are cached."""
         key = status, request.keep_alive, request.method == "HEAD"
-        if key not in self._errors_made:
+        if key not in self._response_cache:
             content_type, body, provider_headers = (
-                self._shape if self._provider is None else error_of(self._provider, status)
+                self._custom_error if self._provider is None else provider_error_response(self._provider, status)
             )
             lines = {name.lower(): f"{name}: {value}" for name, value in {**provider_headers, **self._headers}.items()}
-            self._errors_made[key] = self.answer(
+            self._response_cache[key] = self.encode_response(
                 status, body.encode(), request, *lines.values(), content_type=content_type
             )
-        return self._errors_made[key]
+        return self._response_cache[key]
 
-    def status(self, *position: int | str) -> int:
+    def draw_status(self, *position: int | str) -> int:
         """Return the status code for the request at this position."""
-        if len(self._codes) == 1:
-            return self._codes[0]
-        return self._codes[int(draw(self.seed, "status", *position) * len(self._codes))]
+        if len(self._status_codes) == 1:
+            return self._status_codes[0]
+        return self._status_codes[int(draw(self.seed, "status", *position) * len(self._status_codes))]
 
-    def picks_request(self, position: int, request_number: int, client: Client, exchange: Exchange | Call) -> bool:
+    def selects_request(
+        self, position: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
+    ) -> bool:
         """Return whether the request matches, is in the sample, and is selected by the pattern."""
         if self._pattern == "burst":
-            return self._in_burst(position, request_number, client, exchange)
-        if not super().picks_request(position, request_number, client, exchange):
+            return self._selects_for_burst(position, request_number, client, exchange)
+        if not super().selects_request(position, request_number, client, exchange):
             return False
         if self._pattern == "sequential":
-            return self._turn(self._per.of(client.address, position, exchange.head) or "") or self.passed()
+            return (
+                self._advance_sequence(self._client_key.extract(client.address, position, exchange.head) or "")
+                or self.count_passed()
+            )
         return True
 
-    def _in_burst(self, position: int, request_number: int, client: Client, exchange: Exchange | Call) -> bool:
-        if self._errors_left_in_burst and self.match.request(exchange.head):
-            if not self.takes_in(position, client, exchange):
+    def _selects_for_burst(
+        self, position: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
+    ) -> bool:
+        if self._errors_left_in_burst and self.match.matches_request(exchange.head):
+            if not self.samples_request(position, client, exchange):
                 return False
             self._errors_left_in_burst -= 1
             return True
-        if not super().picks_request(position, request_number, client, exchange):
+        if not super().selects_request(position, request_number, client, exchange):
             return False
-        self._errors_left_in_burst = self._errors - 1
+        self._errors_left_in_burst = self._errors_in_row - 1
         return True
 
-    def _turn(self, client_key: str) -> bool:
+    def _advance_sequence(self, client_key: str) -> bool:
         """Count a request of this client, and return whether the sequential pattern has an error at that point."""
         request_number = self._requests_by_client.get(client_key, 0)
         self._requests_by_client.put(client_key, request_number + 1)
-        if self._passes:
-            request_number %= self._errors + self._passes
-        return request_number < self._errors
+        if self._passes_in_row:
+            request_number %= self._errors_in_row + self._passes_in_row
+        return request_number < self._errors_in_row
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
         return HttpErrorToxic(self, position, client)

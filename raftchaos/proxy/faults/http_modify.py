@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.http_modify import HttpModifyParameters
-from raftchaos.proxy.http_fault import Changes, ChangingFault
+from raftchaos.proxy.http_fault import EditSpec, HttpEditFault
 from raftchaos.proxy.toxic import DIRECTIONS
 
 
-class HttpModify(ChangingFault):
+class HttpModify(HttpEditFault):
     """Translates the parameters into an `EditSpec`, which the base class applies to the selected messages."""
 
     type: ClassVar[str] = "http_modify"
@@ -17,11 +17,11 @@ class HttpModify(ChangingFault):
     def __init__(self, parameters: HttpModifyParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         (self.direction,) = DIRECTIONS[parameters.direction]
-        self.changes = Changes(
+        self.edit_spec = EditSpec(
             status=parameters.status_code,
-            set=[(name.encode(), value.encode()) for name, value in (parameters.set_headers or {}).items()],
-            remove=[name.encode() for name in parameters.remove_headers or ()],
+            set_headers=[(name.encode(), value.encode()) for name, value in (parameters.set_headers or {}).items()],
+            remove_headers=[name.encode() for name in parameters.remove_headers or ()],
             body=None if parameters.body is None else parameters.body.encode(),
-            keep=parameters.keep_bytes,
-            rate=parameters.corrupt_rate,
+            keep_bytes=parameters.keep_bytes,
+            corrupt_rate=parameters.corrupt_rate,
         )

@@ -14,133 +14,145 @@ from raftchaos.patterns import Glob
 from raftchaos.proxy import kafka_messages as kafka
 from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.kafka import TOPICS, Change, KafkaToxic
-from raftchaos.proxy.kafka_messages import Api, Message, Request
-from raftchaos.proxy.kafka_wire import TAGS, Field, Fields, written
-from raftchaos.proxy.spoken import Unreadable
-from raftchaos.proxy.toxic import Chunks, Client, Fault, Toxic
+from raftchaos.proxy.kafka import TOPIC_NAMES, KafkaToxic, RequestChange
+from raftchaos.proxy.kafka_messages import Api, DecodedMessage, RequestHeader
+from raftchaos.proxy.kafka_wire import TAGGED_FIELDS, FieldValues, SchemaField, encode_fields
+from raftchaos.proxy.spoken import ProtocolError
+from raftchaos.proxy.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 
-_WRITES: Final = (kafka.PRODUCE,)
-_READS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)
-_OF_LEADERS: Final = (*_WRITES, *_READS)
-_OF_MEMBERS: Final = (kafka.SYNC_GROUP, kafka.HEARTBEAT, kafka.OFFSET_COMMIT)
-_OF_LOADED: Final = (kafka.JOIN_GROUP, kafka.SYNC_GROUP, kafka.OFFSET_COMMIT, kafka.OFFSET_FETCH, kafka.GROUP_HEARTBEAT)
+_WRITE_APIS: Final = (kafka.PRODUCE,)
+_READ_APIS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)
+_LEADER_APIS: Final = (*_WRITE_APIS, *_READ_APIS)
+_GROUP_MEMBER_APIS: Final = (kafka.SYNC_GROUP, kafka.HEARTBEAT, kafka.OFFSET_COMMIT)
+_LOADED_GROUP_APIS: Final = (
+    kafka.JOIN_GROUP,
+    kafka.SYNC_GROUP,
+    kafka.OFFSET_COMMIT,
+    kafka.OFFSET_FETCH,
+    kafka.GROUP_HEARTBEAT,
+)
 # A coordinator that is still loading its groups rejects the requests above, but accepts heartbeats.
-_OF_COORDINATORS: Final = (*_OF_LOADED, kafka.HEARTBEAT)
+_COORDINATOR_APIS: Final = (*_LOADED_GROUP_APIS, kafka.HEARTBEAT)
 
 _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
     "unknown_server_error": (-1, (kafka.PRODUCE, kafka.FETCH)),
     "throttle": (0, (kafka.PRODUCE, kafka.FETCH)),
     "offset_out_of_range": (1, (kafka.FETCH,)),
-    "corrupt_message": (2, _WRITES),
-    "unknown_topic_or_partition": (3, (*_OF_LEADERS, kafka.METADATA)),
-    "leader_not_available": (5, (*_OF_LEADERS, kafka.METADATA)),
-    "not_leader_or_follower": (6, _OF_LEADERS),
-    "request_timed_out": (7, _WRITES),
-    "message_too_large": (10, _WRITES),
-    "coordinator_load_in_progress": (14, _OF_LOADED),
-    "coordinator_not_available": (15, (*_OF_COORDINATORS, kafka.FIND_COORDINATOR)),
-    "not_coordinator": (16, _OF_COORDINATORS),
-    "record_list_too_large": (18, _WRITES),
-    "not_enough_replicas": (19, _WRITES),
-    "not_enough_replicas_after_append": (20, _WRITES),
-    "illegal_generation": (22, _OF_MEMBERS),
-    "unknown_member_id": (25, (*_OF_MEMBERS, kafka.GROUP_HEARTBEAT)),
+    "corrupt_message": (2, _WRITE_APIS),
+    "unknown_topic_or_partition": (3, (*_LEADER_APIS, kafka.METADATA)),
+    "leader_not_available": (5, (*_LEADER_APIS, kafka.METADATA)),
+    "not_leader_or_follower": (6, _LEADER_APIS),
+    "request_timed_out": (7, _WRITE_APIS),
+    "message_too_large": (10, _WRITE_APIS),
+    "coordinator_load_in_progress": (14, _LOADED_GROUP_APIS),
+    "coordinator_not_available": (15, (*_COORDINATOR_APIS, kafka.FIND_COORDINATOR)),
+    "not_coordinator": (16, _COORDINATOR_APIS),
+    "record_list_too_large": (18, _WRITE_APIS),
+    "not_enough_replicas": (19, _WRITE_APIS),
+    "not_enough_replicas_after_append": (20, _WRITE_APIS),
+    "illegal_generation": (22, _GROUP_MEMBER_APIS),
+    "unknown_member_id": (25, (*_GROUP_MEMBER_APIS, kafka.GROUP_HEARTBEAT)),
     "rebalance_in_progress": (27, (kafka.HEARTBEAT,)),
-    "topic_authorization_failed": (29, (*_OF_LEADERS, kafka.METADATA, kafka.OFFSET_COMMIT)),
-    "group_authorization_failed": (30, (*_OF_COORDINATORS, kafka.FIND_COORDINATOR)),
-    "out_of_order_sequence_number": (45, _WRITES),
-    "invalid_producer_epoch": (47, _WRITES),
-    "kafka_storage_error": (56, _OF_LEADERS),
-    "unknown_producer_id": (59, _WRITES),
-    "fenced_leader_epoch": (74, _READS),
-    "unknown_leader_epoch": (75, _READS),
-    "invalid_record": (87, _WRITES),
+    "topic_authorization_failed": (29, (*_LEADER_APIS, kafka.METADATA, kafka.OFFSET_COMMIT)),
+    "group_authorization_failed": (30, (*_COORDINATOR_APIS, kafka.FIND_COORDINATOR)),
+    "out_of_order_sequence_number": (45, _WRITE_APIS),
+    "invalid_producer_epoch": (47, _WRITE_APIS),
+    "kafka_storage_error": (56, _LEADER_APIS),
+    "unknown_producer_id": (59, _WRITE_APIS),
+    "fenced_leader_epoch": (74, _READ_APIS),
+    "unknown_leader_epoch": (75, _READ_APIS),
+    "invalid_record": (87, _WRITE_APIS),
 }
 """For each error, Kafka's error code and the requests that brokers answer with it."""
 _THROTTLE = 0
-_NO_LEADER = 5
-_NOT_LEADER = 6
-_NO_SESSION = 70
-_AFTER_WRITING: Final = (7, 20)
+_LEADER_NOT_AVAILABLE = 5
+_NOT_LEADER_OR_FOLLOWER = 6
+_FETCH_SESSION_ID_NOT_FOUND = 70
+_ERRORS_AFTER_WRITE: Final = (7, 20)
 """The codes of REQUEST_TIMED_OUT and NOT_ENOUGH_REPLICAS_AFTER_APPEND, with which the records are still written."""
-_BY_TOPIC: Final = (*_OF_LEADERS, kafka.OFFSET_COMMIT)
-_BY_NAME: Final = {api.name.lower(): api for api in kafka.APIS.values()}
+_PER_TOPIC_APIS: Final = (*_LEADER_APIS, kafka.OFFSET_COMMIT)
+_APIS_BY_NAME: Final = {api.name.lower(): api for api in kafka.APIS.values()}
 
 
-class _Toxic(KafkaToxic):
+class KafkaErrorToxic(KafkaToxic):
     """Rewrites the requests and responses of one Kafka connection."""
 
-    __slots__ = ("_count", "_deaf_until", "_fault", "_position")
+    __slots__ = ("_fault", "_muted_until", "_position", "_request_number")
 
     def __init__(self, fault: KafkaError, position: int) -> None:
         super().__init__()
         self._fault = fault
         self._position = position
-        self._count = -1
-        self._deaf_until = 0.0
+        self._request_number = -1
+        self._muted_until = 0.0
 
-    def not_http(self, kind: str, count: int = 1) -> None:
+    def on_not_http(self, kind: str, count: int = 1) -> None:
         if kind != "skipped_kafka":
             self._fault.effect.add(kind, count)
 
     def shapes(self, direction: int) -> bool:
-        return direction == UPSTREAM and self._fault.code == _THROTTLE
+        return direction == UPSTREAM and self._fault.error_code == _THROTTLE
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        return [(max(at, self._deaf_until), data)]
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        return [(max(at, self._muted_until), data)]
 
-    def wants(self, key: int) -> bool:
-        return key in self._fault.keys
+    def handles_api(self, key: int) -> bool:
+        return key in self._fault.api_keys
 
-    def _hits(self, matched: object) -> bool:
+    def _selects(self, matched: object) -> bool:
         """Return whether the current request gets the error, and count it. `matched` is tested for truth."""
         fault = self._fault
         if not matched:
-            return fault.unmatched()
-        self._count += 1
-        if not fault.hits(self._position, self._count):
-            return fault.passed()
+            return fault.count_unmatched()
+        self._request_number += 1
+        if not fault.is_hit(self._position, self._request_number):
+            return fault.count_passed()
         fault.effect.touch("requests")
         return True
 
-    def change(self, request: Request, frame: bytes) -> Change | None:
+    def change_request(self, request: RequestHeader, frame: bytes) -> RequestChange | None:
         fault = self._fault
         api = request.api
         assert api is not None
         if api is kafka.METADATA:
-            return Change(frame, amend=lambda response, now: self._metadata(request, response))
-        message = request.read(frame, api.request)
-        if api not in _BY_TOPIC:
-            return self._of_group(request, message.fields)
+            return RequestChange(
+                frame, rewrite_response=lambda response, now: self._rewrite_metadata(request, response)
+            )
+        message = request.read(frame, api.request_schema)
+        if api not in _PER_TOPIC_APIS:
+            return self._reject_group_request(request, message.fields)
         topics = message.fields["topics"] or []
-        matching_topics = [topic for topic in topics if fault.means(topic, message.fields.get("group"))]
-        if fault.code == _THROTTLE:  # A Fetch request within a session may name no topic at all.
-            is_selected = request.answered and self._hits(matching_topics or not fault.topics)
+        matching_topics = [topic for topic in topics if fault.matches(topic, message.fields.get("group"))]
+        if fault.error_code == _THROTTLE:  # A Fetch request within a session may name no topic at all.
+            is_selected = request.expects_response and self._selects(matching_topics or not fault.topic_globs)
             return (
-                Change(frame, amend=lambda response, now: self._throttled(request, response, now))
+                RequestChange(frame, rewrite_response=lambda response, now: self._throttle(request, response, now))
                 if is_selected
                 else None
             )
-        if api is kafka.PRODUCE and fault.code in _AFTER_WRITING:
-            is_selected = request.answered and self._hits(matching_topics)
+        if api is kafka.PRODUCE and fault.error_code in _ERRORS_AFTER_WRITE:
+            is_selected = request.expects_response and self._selects(matching_topics)
             return (
-                Change(frame, amend=lambda response, now: self._unconfirmed(request, response)) if is_selected else None
+                RequestChange(frame, rewrite_response=lambda response, now: self._fail_after_write(request, response))
+                if is_selected
+                else None
             )
         if api is kafka.FETCH and "epoch" in message.fields:
             # Requests within a fetch session name only the partitions that have changed. Answer like a broker that has
             # lost the session, so that the client names all of them again. Epoch -1 then prevents a new session.
             if message.fields["epoch"] > 0:
-                return Change(answer=request.answer({"error": _NO_SESSION}))
+                return RequestChange(local_response=request.encode_response({"error": _FETCH_SESSION_ID_NOT_FOUND}))
             message.fields["epoch"] = -1
-        if not self._hits(matching_topics):
-            return Change(message.frame()) if api is kafka.FETCH else None
-        return self._refused(request, message, matching_topics)
+        if not self._selects(matching_topics):
+            return RequestChange(message.encode()) if api is kafka.FETCH else None
+        return self._reject_topics(request, message, matching_topics)
 
-    def _refused(self, request: Request, message: Message, matching_topics: list[Fields]) -> Change:
+    def _reject_topics(
+        self, request: RequestHeader, message: DecodedMessage, matching_topics: list[FieldValues]
+    ) -> RequestChange:
         """Fail the matching topics of a request, and forward the other topics to the broker."""
         api = request.api
-        code = _NOT_LEADER if self._fault.code == _NO_LEADER else self._fault.code
+        code = _NOT_LEADER_OR_FOLLOWER if self._fault.error_code == _LEADER_NOT_AVAILABLE else self._fault.error_code
         assert api is not None
         failed_topics = [
             {
@@ -152,38 +164,38 @@ class _Toxic(KafkaToxic):
         failed_ids = set(map(id, matching_topics))
         message.fields["topics"] = [topic for topic in message.fields["topics"] if id(topic) not in failed_ids]
         if not message.fields["topics"]:
-            return Change(answer=request.answer({"topics": failed_topics}))
+            return RequestChange(local_response=request.encode_response({"topics": failed_topics}))
         message.fields["wait"] = 0  # A broker answers a Fetch request with an error immediately.
 
         def amend(response_frame: bytes, now: float) -> bytes:
-            response = request.read_answer(response_frame, api.beginning or api.answer)
+            response = request.read_response(response_frame, api.response_prefix_schema or api.response_schema)
             if api is not kafka.FETCH:
                 response.fields["topics"] = [*failed_topics, *(response.fields["topics"] or ())]
-                return response.frame()
+                return response.encode()
             response.fields["count"] = (response.fields["count"] or 0) + len(failed_topics)
-            topic_schema = api.answer[-1].kind
+            topic_schema = api.response_schema[-1].kind
             assert isinstance(topic_schema, tuple)
-            schema = (*topic_schema, Field(TAGS, TAGS))
-            return response.frame(
+            schema = (*topic_schema, SchemaField(TAGGED_FIELDS, TAGGED_FIELDS))
+            return response.encode(
                 b"".join(
-                    written(schema, failed_topic, request.version, response.cursor.flexible)
+                    encode_fields(schema, failed_topic, request.version, response.decoder.flexible)
                     for failed_topic in failed_topics
                 )
             )
 
-        return Change(message.frame(), amend=amend)
+        return RequestChange(message.encode(), rewrite_response=amend)
 
-    def _of_group(self, request: Request, fields: Fields) -> Change | None:
+    def _reject_group_request(self, request: RequestHeader, fields: FieldValues) -> RequestChange | None:
         """Answer a request about consumer groups with the error, if all of its groups match."""
         if fields.get("count", 1) != 1:
-            raise Unreadable
+            raise ProtocolError
         group_entries = (fields["groups"] or ()) if "groups" in fields else [fields]
         groups = [entry["group"] for entry in group_entries]
         # Any other key type means that a producer is looking for its transaction coordinator.
         is_about_group = not fields.get("type")
-        if not self._hits(is_about_group and groups and all(self._fault.means(None, group) for group in groups)):
+        if not self._selects(is_about_group and groups and all(self._fault.matches(None, group) for group in groups)):
             return None
-        error = self._fault.code
+        error = self._fault.error_code
         response = {"error": error, "groups": [{"group": group, "error": error} for group in groups]}
         if request.api is kafka.JOIN_GROUP:
             response["member"] = fields["member"]
@@ -192,52 +204,52 @@ class _Toxic(KafkaToxic):
             response["topics"] = [
                 {
                     "name": topic["name"],
-                    "partitions": [{"index": index, "error": error} for index in _numbers(topic["indexes"])],
+                    "partitions": [{"index": index, "error": error} for index in _decode_int32_array(topic["indexes"])],
                 }
                 for topic in fields["topics"] or ()
             ]
-        return Change(answer=request.answer(response))
+        return RequestChange(local_response=request.encode_response(response))
 
-    def _metadata(self, request: Request, frame: bytes) -> bytes:
+    def _rewrite_metadata(self, request: RequestHeader, frame: bytes) -> bytes:
         """Add the error to the matching topics of a Metadata response."""
-        response = request.read_answer(frame, kafka.METADATA.answer)
-        code = self._fault.code
-        matching_topics = [topic for topic in response.fields["topics"] or () if self._fault.means(topic, None)]
-        if self.gone or not self._hits(matching_topics):
+        response = request.read_response(frame, kafka.METADATA.response_schema)
+        code = self._fault.error_code
+        matching_topics = [topic for topic in response.fields["topics"] or () if self._fault.matches(topic, None)]
+        if self.is_reverted or not self._selects(matching_topics):
             return frame
         for topic in matching_topics:
-            if code == _NO_LEADER:
+            if code == _LEADER_NOT_AVAILABLE:
                 topic["partitions"] = [
                     {**partition, "error": code, "leader": -1} for partition in topic["partitions"] or ()
                 ]
             else:
                 topic |= {"error": code, "partitions": []}
-        return response.frame()
+        return response.encode()
 
-    def _unconfirmed(self, request: Request, frame: bytes) -> bytes:
+    def _fail_after_write(self, request: RequestHeader, frame: bytes) -> bytes:
         """Report an error for the matching topics of a Produce response, although the records were written."""
-        response = request.read_answer(frame, kafka.PRODUCE.answer)
+        response = request.read_response(frame, kafka.PRODUCE.response_schema)
         for topic in response.fields["topics"] or ():
-            if not self._fault.means(topic, None):
+            if not self._fault.matches(topic, None):
                 continue
             for partition in topic["partitions"] or ():
-                partition["error"] = partition["error"] or self._fault.code
-        return response.frame()
+                partition["error"] = partition["error"] or self._fault.error_code
+        return response.encode()
 
-    def _throttled(self, request: Request, frame: bytes, now: float) -> bytes:
+    def _throttle(self, request: RequestHeader, frame: bytes, now: float) -> bytes:
         """Add a throttle time to a response and, like a broker, ignore the client for that time."""
         assert request.api is not None
-        response = request.read_answer(frame, request.api.beginning or request.api.answer)
+        response = request.read_response(frame, request.api.response_prefix_schema or request.api.response_schema)
         response.fields["throttle"] = self._fault.throttle_ms
-        self._deaf_until = now + self._fault.throttle_ms / 1000
-        return response.frame()
+        self._muted_until = now + self._fault.throttle_ms / 1000
+        return response.encode()
 
 
-def _numbers(data: bytes | None) -> list[int]:
+def _decode_int32_array(data: bytes | None) -> list[int]:
     return [int.from_bytes(data[offset : offset + 4], signed=True) for offset in range(0, len(data), 4)] if data else []
 
 
-class KafkaError(Fault):
+class KafkaError(TrafficFault):
     """Injects one Kafka error. `probability` is the share of matching requests that get it."""
 
     type: ClassVar[str] = "kafka_error"
@@ -245,27 +257,27 @@ class KafkaError(Fault):
     def __init__(self, parameters: KafkaErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         match = parameters.match or KafkaMatch()
-        self.code, default_apis = _ERRORS[parameters.error]
+        self.error_code, default_apis = _ERRORS[parameters.error]
         self.throttle_ms = parameters.throttle_ms
-        self.topics = [Glob(topic) for topic in match.topic or ()]
-        self._groups = [Glob(group) for group in match.group or ()]
-        named_apis = [_BY_NAME[name.replace("_", "")] for name in match.api or ()]
-        self.keys = {
+        self.topic_globs = [Glob(topic) for topic in match.topic or ()]
+        self._group_globs = [Glob(group) for group in match.group or ()]
+        named_apis = [_APIS_BY_NAME[name.replace("_", "")] for name in match.api or ()]
+        self.api_keys = {
             api.key
             for api in named_apis or default_apis
-            if not (self._groups and api in (*_OF_LEADERS, kafka.METADATA))
+            if not (self._group_globs and api in (*_LEADER_APIS, kafka.METADATA))
         }
 
-    def means(self, topic: Fields | None, group: bytes | None) -> bool:
+    def matches(self, topic: FieldValues | None, group: bytes | None) -> bool:
         """Return whether the matcher accepts a topic and a consumer group. Pass None for one that the request lacks."""
-        name = None if topic is None else topic.get("name") or TOPICS.get(topic.get("id", 0))
+        name = None if topic is None else topic.get("name") or TOPIC_NAMES.get(topic.get("id", 0))
         return all(
             not globs or (value is not None and any(glob.matches(value.decode(errors="replace")) for glob in globs))
-            for globs, value in ((self.topics, name), (self._groups, group))
+            for globs, value in ((self.topic_globs, name), (self._group_globs, group))
         )
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
-        if self.sample is not None and not self.sample.has(client.address, position):
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        if self.sample is not None and not self.sample.contains(client.address, position):
             self.effect.add("control")
             return None
-        return _Toxic(self, position)
+        return KafkaErrorToxic(self, position)

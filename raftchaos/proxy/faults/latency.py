@@ -14,12 +14,12 @@ from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.latency import LatencyParameters
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.commands import DOWNSTREAM
-from raftchaos.proxy.editing import Edit, Head
-from raftchaos.proxy.events import Events
-from raftchaos.proxy.http1 import is_stream
+from raftchaos.proxy.editing import Edit, MutableHead
+from raftchaos.proxy.events import EventCountdown
+from raftchaos.proxy.http1 import is_event_stream
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.http_fault import HttpFault, HttpToxic
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client, Toxic
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
 
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
@@ -32,78 +32,85 @@ class LatencyToxic(HttpToxic["Latency"]):
     All parts of an HTTP message get the same delay. In other protocols, each burst (the data of one read) gets its own.
     """
 
-    __slots__ = ("_bursts", "_delays", "_due", "_event", "_stream", "_touched")
+    __slots__ = (
+        "_burst_count",
+        "_current_event",
+        "_delays",
+        "_event_due_at",
+        "_last_counted_exchange",
+        "_stream_exchange",
+    )
 
-    http: ClassVar[bool] = False
+    acts_on_requests: ClassVar[bool] = False
 
-    def __init__(self, fault: Latency, position: int, client: Client) -> None:
+    def __init__(self, fault: Latency, position: int, client: ClientInfo) -> None:
         super().__init__(fault, position, client)
-        self._bursts = 0
-        self._touched = -1
+        self._burst_count = 0
+        self._last_counted_exchange = -1
         # The number of the exchange whose response is a stream of server-sent events.
-        self._stream = -1
-        self._event = Events(1)
-        self._due = 0.0
+        self._stream_exchange = -1
+        self._current_event = EventCountdown(1)
+        self._event_due_at = 0.0
         # For each direction, the number of the current exchange and its delay.
         self._delays: list[tuple[int, float]] = [(-1, 0.0), (-1, 0.0)]
 
-    def not_http(self, kind: str, count: int = 1) -> None:
+    def on_not_http(self, kind: str, count: int = 1) -> None:
         pass  # Traffic that is not HTTP is delayed too, so nothing is skipped.
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if exchange is None:
-            delay = self.fault.constant or self.fault.delay(self._position, "burst", self._bursts)
-            self._bursts += 1
+            delay = self.fault.constant_delay or self.fault.draw_delay(self._position, "burst", self._burst_count)
+            self._burst_count += 1
             if delay:
-                self.fault.effect.delay(delay, "bursts")
+                self.fault.effect.add_delay(delay, "bursts")
         else:
             exchange_number, delay = self._delays[direction]
             if exchange_number != exchange.number:
-                delay = self._delay(direction, exchange)
+                delay = self._exchange_delay(direction, exchange)
                 self._delays[direction] = (exchange.number, delay)
         if not delay:
             return [(at, data)]
         self.fault.effect.add("bytes", len(data))
         response = exchange.response if exchange is not None and self.fault.every_event else None
-        if exchange is not None and response is not None and direction == DOWNSTREAM and is_stream(response):
-            return self._by_events(exchange.number, at, data, delay)
+        if exchange is not None and response is not None and direction == DOWNSTREAM and is_event_stream(response):
+            return self._delay_events(exchange.number, at, data, delay)
         return [(at + delay, data)]
 
-    def _by_events(self, exchange_number: int, at: float, data: bytes, delay: float) -> Chunks:
+    def _delay_events(self, exchange_number: int, at: float, data: bytes, delay: float) -> TimedChunks:
         """Send each server-sent event `delay` seconds after the previous one. The response head is not delayed."""
-        if exchange_number != self._stream:
-            self._stream = exchange_number
-            self._event = Events(1)  # The head ends with an empty line, like an event.
-        chunks: Chunks = []
-        self._due = max(self._due, at)
+        if exchange_number != self._stream_exchange:
+            self._stream_exchange = exchange_number
+            self._current_event = EventCountdown(1)  # The head ends with an empty line, like an event.
+        chunks: TimedChunks = []
+        self._event_due_at = max(self._event_due_at, at)
         while data:
-            event_ended = self._event.over
+            event_ended = self._current_event.done
             # The line break that ends an HTTP chunk is sent with its event, or clients would not read the event yet.
             size = len(data) - len(data.lstrip(b"\r\n")) if event_ended else 0
             if event_ended and not size:
-                self._event = Events(1)
-                self._due += delay
-            size = size or self._event.take(data)
-            chunks.append((self._due, data[:size]))
+                self._current_event = EventCountdown(1)
+                self._event_due_at += delay
+            size = size or self._current_event.consume(data)
+            chunks.append((self._event_due_at, data[:size]))
             data = data[size:]
         return chunks
 
-    def _delay(self, direction: int, exchange: Exchange) -> float:
+    def _exchange_delay(self, direction: int, exchange: Exchange) -> float:
         """Draw the delay for one direction of an exchange, and record it in the effect counters."""
         exchange.touched = True
         fault = self.fault
         number = exchange.number
-        delay = fault.constant or fault.delay(self._position, direction, number)
+        delay = fault.constant_delay or fault.draw_delay(self._position, direction, number)
         # An exchange that is delayed in both directions counts once. Exchanges are numbered in order, so it is enough
         # to remember the highest number.
-        is_new_exchange = number > self._touched
+        is_new_exchange = number > self._last_counted_exchange
         if is_new_exchange:
-            self._touched = number
+            self._last_counted_exchange = number
         if delay:
-            fault.effect.delay(delay, "requests" if is_new_exchange else "")
+            fault.effect.add_delay(delay, "requests" if is_new_exchange else "")
         return delay
 
 
@@ -112,62 +119,62 @@ class EventLatencyToxic(LatencyToxic):
 
     __slots__ = ()
 
-    responds: ClassVar[bool] = True
+    acts_on_responses: ClassVar[bool] = True
 
 
-class PickyLatencyToxic(LatencyToxic):
+class RequestLatencyToxic(LatencyToxic):
     """Delays only the matching requests and responses of one connection."""
 
-    __slots__ = ("_picked",)
+    __slots__ = ("_selected_by_exchange",)
 
-    http: ClassVar[bool] = True
-    responds: ClassVar[bool] = True
+    acts_on_requests: ClassVar[bool] = True
+    acts_on_responses: ClassVar[bool] = True
 
-    def __init__(self, fault: Latency, position: int, client: Client) -> None:
+    def __init__(self, fault: Latency, position: int, client: ClientInfo) -> None:
         super().__init__(fault, position, client)
         # The decisions that have been made for exchanges that are still open, by exchange number.
-        self._picked: dict[int, bool] = {}
+        self._selected_by_exchange: dict[int, bool] = {}
 
-    def not_http(self, kind: str, count: int = 1) -> None:
+    def on_not_http(self, kind: str, count: int = 1) -> None:
         self.fault.effect.add(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
-        if direction == DOWNSTREAM and self.fault.names_itself and self._touches(exchange):
-            return Mark(self.fault)
+        if direction == DOWNSTREAM and self.fault.sends_name_header and self._is_selected(exchange):
+            return NameHeaderEdit(self.fault)
         return None
 
-    def _delay(self, direction: int, exchange: Exchange) -> float:
+    def _exchange_delay(self, direction: int, exchange: Exchange) -> float:
         if direction == DOWNSTREAM:
-            for finished_number in [number for number in self._picked if number < exchange.number]:
-                del self._picked[finished_number]
-        return super()._delay(direction, exchange) if self._touches(exchange) else 0.0
+            for finished_number in [number for number in self._selected_by_exchange if number < exchange.number]:
+                del self._selected_by_exchange[finished_number]
+        return super()._exchange_delay(direction, exchange) if self._is_selected(exchange) else 0.0
 
-    def _touches(self, exchange: Exchange) -> bool:
-        if exchange.number not in self._picked:
-            self._picked[exchange.number] = self._may_touch(exchange) and self.picks(exchange)
-        return self._picked[exchange.number]
+    def _is_selected(self, exchange: Exchange) -> bool:
+        if exchange.number not in self._selected_by_exchange:
+            self._selected_by_exchange[exchange.number] = self._status_matches(exchange) and self.selects(exchange)
+        return self._selected_by_exchange[exchange.number]
 
-    def _may_touch(self, exchange: Exchange) -> bool:
+    def _status_matches(self, exchange: Exchange) -> bool:
         match = self.fault.match
         response = exchange.response
-        matches = not match.statuses or (response is not None and match.response(response.status))
-        return matches or self.fault.unmatched()
+        matches = not match.needs_response or (response is not None and match.matches_response(response.status))
+        return matches or self.fault.count_unmatched()
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        if exchange is None or (self.fault.match.statuses and exchange.response is None):
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        if exchange is None or (self.fault.match.needs_response and exchange.response is None):
             return [(at, data)]  # This is not HTTP, or the status that the matcher needs is not known yet.
         return super().shape(direction, exchange, at, data)
 
 
-class Mark(Edit):
+class NameHeaderEdit(Edit):
     """Adds the header that names the fault to a response."""
 
     def __init__(self, fault: Latency) -> None:
         super().__init__()
         self._fault = fault
 
-    def head(self, head: Head) -> None:
-        self._fault.mark(head)
+    def edit_head(self, head: MutableHead) -> None:
+        self._fault.add_name_header(head)
 
 
 class Latency(HttpFault):
@@ -177,30 +184,30 @@ class Latency(HttpFault):
     """
 
     type: ClassVar[str] = "latency"
-    seen_as: ClassVar[str] = SHAPED
+    event_type: ClassVar[str] = SHAPED
 
     def __init__(self, parameters: LatencyParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._latency = parameters.latency_ms / 1000
-        self._jitter = parameters.jitter_ms / 1000
+        self._latency_seconds = parameters.latency_ms / 1000
+        self._jitter_seconds = parameters.jitter_ms / 1000
         self._distribution = parameters.distribution
         self._quantiles = [(point.percent / 100, point.latency_ms / 1000) for point in parameters.quantiles or []]
-        self.constant = 0.0 if self._jitter or self._quantiles else self._latency
+        self.constant_delay = 0.0 if self._jitter_seconds or self._quantiles else self._latency_seconds
         """The delay in seconds if it is the same at every position; otherwise 0."""
         self.directions = DIRECTIONS[parameters.direction]
         self.every_event = parameters.every_event
-        self._by_request = parameters.asks_for_http()
+        self._selects_requests = parameters.needs_http()
 
-    def delay(self, *position: int | str) -> float:
+    def draw_delay(self, *position: int | str) -> float:
         """Return the delay in seconds for this position. It is never negative."""
         if self._quantiles:
-            return _between(self._quantiles, draw(self.seed, *position))
-        if not self._jitter:
-            return self._latency
-        delay = self._latency + self._jitter * self._deviation(*position)
-        return min(max(0.0, delay), limits.FAULT_DELAY_MS / 1000)
+            return _interpolate_quantile(self._quantiles, draw(self.seed, *position))
+        if not self._jitter_seconds:
+            return self._latency_seconds
+        delay = self._latency_seconds + self._jitter_seconds * self._draw_deviation(*position)
+        return min(max(0.0, delay), limits.MAX_FAULT_DELAY_MS / 1000)
 
-    def _deviation(self, *position: int | str) -> float:
+    def _draw_deviation(self, *position: int | str) -> float:
         """Return a random distance from the mean, in units of the jitter."""
         uniform = draw(self.seed, *position)
         if self._distribution == "uniform":
@@ -210,21 +217,21 @@ class Latency(HttpFault):
             return math.sqrt(-2 * math.log(1 - uniform)) * math.cos(angle)
         return (math.pow(1 - uniform, -1 / _PARETO_SHAPE) - _PARETO_MEAN) / _PARETO_DEVIATION
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
-        if self._by_request:
-            return PickyLatencyToxic(self, position, client)
-        if not self.picks_connection(position, client):
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        if self._selects_requests:
+            return RequestLatencyToxic(self, position, client)
+        if not self.selects_connection(position, client):
             return None
         self.effect.add("connections")
         toxic_class = EventLatencyToxic if self.every_event else LatencyToxic
         return toxic_class(self, position, client)
 
 
-Points = list[tuple[float, float]]
+QuantilePoints = list[tuple[float, float]]
 """Points of a cumulative distribution: a fraction of all delays, and the seconds that they do not exceed."""
 
 
-def _between(points: Points, quantile: float) -> float:
+def _interpolate_quantile(points: QuantilePoints, quantile: float) -> float:
     """Return the delay at a quantile between 0 and 1, interpolating linearly between the points."""
     previous_fraction, previous_delay = points[0]
     for fraction, delay in points:

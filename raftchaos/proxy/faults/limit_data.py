@@ -5,40 +5,40 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.limit_data import LimitDataParameters
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client, Toxic
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
 
 
 class LimitDataToxic(ConnectionToxic["LimitData"]):
     """Counts the bytes of one connection and closes it at the limit."""
 
-    __slots__ = ("_over", "_passed")
+    __slots__ = ("_limit_reached", "_passed_bytes")
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
     def __init__(self, fault: LimitData, position: int) -> None:
         super().__init__(fault, position)
-        self._passed = 0
-        self._over = False
+        self._passed_bytes = 0
+        self._limit_reached = False
 
-    def succeed(self, predecessor: Toxic) -> None:
+    def take_over_from(self, predecessor: Toxic) -> None:
         if isinstance(predecessor, LimitDataToxic):
-            self._passed = predecessor._passed
+            self._passed_bytes = predecessor._passed_bytes
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        bytes_left = max(0, self.fault.limit - self._passed)
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        bytes_left = max(0, self.fault.limit_bytes - self._passed_bytes)
         allowed_data = data[:bytes_left] if len(data) > bytes_left else data
-        self._passed += len(allowed_data)
+        self._passed_bytes += len(allowed_data)
         self.fault.effect.add("bytes", len(allowed_data))
-        if len(allowed_data) == bytes_left and not self._over:
-            self._over = True
+        if len(allowed_data) == bytes_left and not self._limit_reached:
+            self._limit_reached = True
             self.fault.effect.touch("connections")
-            self.cut = Ending.CLOSE
+            self.cut_mode = CloseMode.CLOSE
         return [(at, allowed_data)] if allowed_data else []
 
 
@@ -49,8 +49,8 @@ class LimitData(ConnectionFault):
 
     def __init__(self, parameters: LimitDataParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.limit = parameters.limit_bytes
+        self.limit_bytes = parameters.limit_bytes
         self.directions = DIRECTIONS[parameters.direction]
 
-    def touch(self, position: int, client: Client, now: float) -> LimitDataToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> LimitDataToxic:
         return LimitDataToxic(self, position)

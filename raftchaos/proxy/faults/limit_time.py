@@ -5,37 +5,37 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.limit_time import LimitTimeParameters
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.delayline import NEVER
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import Chunks, Client
+from raftchaos.proxy.toxic import ClientInfo, TimedChunks
 
 
 class LimitTimeToxic(ConnectionToxic["LimitTime"]):
     """Starts a timer at the first byte of one connection, and closes the connection when it expires."""
 
-    __slots__ = ("_began",)
+    __slots__ = ("_timer_started",)
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
     def __init__(self, fault: LimitTime, position: int) -> None:
         super().__init__(fault, position)
-        self._began = False
+        self._timer_started = False
 
     def shapes(self, direction: int) -> bool:
         return True
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        if not self._began:
-            self._began = True
-            self.wake_at = at + self.fault.limit
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        if not self._timer_started:
+            self._timer_started = True
+            self.wake_at = at + self.fault.limit_seconds
         return [(at, data)]
 
-    def wake(self, now: float) -> None:
+    def on_wake(self, now: float) -> None:
         self.wake_at = NEVER
         self.fault.effect.touch("connections")
-        self.ending = Ending.HANG_UP
+        self.close_mode = CloseMode.HANG_UP
 
 
 class LimitTime(ConnectionFault):
@@ -45,7 +45,7 @@ class LimitTime(ConnectionFault):
 
     def __init__(self, parameters: LimitTimeParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.limit = parameters.limit_ms / 1000
+        self.limit_seconds = parameters.limit_ms / 1000
 
-    def touch(self, position: int, client: Client, now: float) -> LimitTimeToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> LimitTimeToxic:
         return LimitTimeToxic(self, position)

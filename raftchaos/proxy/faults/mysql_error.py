@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Final
 
-from raftchaos.model.proxy_faults.mysql_error import NUMBERS, MySqlErrorParameters
+from raftchaos.model.proxy_faults.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
 from raftchaos.proxy.mysql import error_packet
 from raftchaos.proxy.statement_fault import StatementFault
 
@@ -21,8 +21,8 @@ _ERRORS: Final = {
     "too_many_connections": ("08004", "Too many connections"),
 }
 """The SQLSTATE and message of each error, as MariaDB 10.11 sends them."""
-_SHOWS: Final = re.compile(r"\s*show\s+(global\s+)?variables\s+like\s+'read_only'[\s;]*", re.IGNORECASE)
-_SELECTS: Final = re.compile(r"\s*select\s+(@@(?:global\.)?read_only)[\s;]*", re.IGNORECASE)
+_SHOW_READ_ONLY: Final = re.compile(r"\s*show\s+(global\s+)?variables\s+like\s+'read_only'[\s;]*", re.IGNORECASE)
+_SELECT_READ_ONLY: Final = re.compile(r"\s*select\s+(@@(?:global\.)?read_only)[\s;]*", re.IGNORECASE)
 
 
 class MySqlError(StatementFault):
@@ -33,21 +33,21 @@ class MySqlError(StatementFault):
 
     def __init__(self, parameters: MySqlErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._error = error_packet(NUMBERS[parameters.error], *_ERRORS[parameters.error])
-        self._logins = parameters.error == "too_many_connections"
-        self._replica = parameters.error == "read_only" and not self.chooses
+        self._error_packet = error_packet(ERROR_NUMBERS[parameters.error], *_ERRORS[parameters.error])
+        self._refuses_logins = parameters.error == "too_many_connections"
+        self._imitates_replica = parameters.error == "read_only" and not self.has_query_matcher
 
-    def answer(self, request: str) -> bytes | None:
-        if self._logins:
-            return None if request else self._error
-        return self._error if request and self.command(request) else None
+    def error_reply(self, request: str) -> bytes | None:
+        if self._refuses_logins:
+            return None if request else self._error_packet
+        return self._error_packet if request and self.command_to_refuse(request) else None
 
     def amend(self, request: str) -> bytes | None:
         """Replace a query for the variable `read_only` with one that reports it as enabled."""
-        if self._replica and _SHOWS.fullmatch(request):
+        if self._imitates_replica and _SHOW_READ_ONLY.fullmatch(request):
             return b"SELECT 'read_only' AS Variable_name, 'ON' AS Value"
-        match = _SELECTS.fullmatch(request) if self._replica else None
+        match = _SELECT_READ_ONLY.fullmatch(request) if self._imitates_replica else None
         return None if match is None else f"SELECT 1 AS `{match[1]}`".encode()
 
-    def kind(self, request: str) -> str:
+    def counter_name(self, request: str) -> str:
         return "statements" if request else "connections"

@@ -5,18 +5,18 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.model.proxy_faults.postgresql_error import CODES, PostgreSqlErrorParameters
-from raftchaos.proxy.pgwire import error
-from raftchaos.proxy.postgresql import Asked
+from raftchaos.model.proxy_faults.postgresql_error import SQLSTATE_CODES, PostgreSqlErrorParameters
+from raftchaos.proxy.pgwire import encode_error_response
+from raftchaos.proxy.postgresql import PostgresRequest
 from raftchaos.proxy.statement_fault import StatementFault
 
 
 class _Failure(NamedTuple):
     """An error as PostgreSQL 15 reports it."""
 
-    words: str
+    message: str
     """The error message, in which {} stands for the SQL command, such as UPDATE."""
-    of: str = "statements"
+    scope: str = "statements"
     """The thing that fails: "statements", open "sessions", or "logins"."""
 
 
@@ -31,8 +31,8 @@ _FAILURES: Final = {
     "cannot_connect_now": _Failure("the database system is starting up", "logins"),
     "too_many_connections": _Failure("sorry, too many clients already", "logins"),
 }
-_SHOWS: Final = re.compile(r"\s*show\s+(transaction_read_only|in_hot_standby)[\s;]*", re.IGNORECASE)
-_RECOVERS: Final = re.compile(r"\b(?:pg_catalog\.)?pg_is_in_recovery\(\)", re.IGNORECASE)
+_SHOW_READ_ONLY: Final = re.compile(r"\s*show\s+(transaction_read_only|in_hot_standby)[\s;]*", re.IGNORECASE)
+_IS_IN_RECOVERY_CALL: Final = re.compile(r"\b(?:pg_catalog\.)?pg_is_in_recovery\(\)", re.IGNORECASE)
 
 
 class PostgreSqlError(StatementFault):
@@ -43,39 +43,39 @@ class PostgreSqlError(StatementFault):
 
     def __init__(self, parameters: PostgreSqlErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._code = CODES[parameters.error]
+        self._sqlstate = SQLSTATE_CODES[parameters.error]
         self._failure = _FAILURES[parameters.error]
-        self._replica = parameters.error == "read_only_sql_transaction" and not self.chooses
+        self._imitates_replica = parameters.error == "read_only_sql_transaction" and not self.has_query_matcher
 
-    def answer(self, request: Asked) -> bytes | None:
-        code = self._code
+    def error_reply(self, request: PostgresRequest) -> bytes | None:
+        code = self._sqlstate
         message, scope = self._failure
-        if request.begins or request.rests:
-            request_scope = "logins" if request.begins else "sessions"
-            return error("FATAL", code, message) if scope == request_scope else None
+        if request.is_startup or request.is_idle:
+            request_scope = "logins" if request.is_startup else "sessions"
+            return encode_error_response("FATAL", code, message) if scope == request_scope else None
         if scope == "logins":
             return None
         ends_session = scope == "sessions"
-        command = self.command(request.statement, include_reads=ends_session)
+        command = self.command_to_refuse(request.statement, include_reads=ends_session)
         if not command:
             return None
-        return error("FATAL" if ends_session else "ERROR", code, message.format(command))
+        return encode_error_response("FATAL" if ends_session else "ERROR", code, message.format(command))
 
-    def amend(self, request: Asked) -> bytes | None:
+    def amend(self, request: PostgresRequest) -> bytes | None:
         """Replace a query about the server's role with one that reports a replica.
 
         For an idle session, which has no statement, return b"on" to indicate that the server is a replica.
         """
-        if not self._replica:
+        if not self._imitates_replica:
             return None
-        if request.rests:
+        if request.is_idle:
             return b"on"
-        if match := _SHOWS.fullmatch(request.statement):
+        if match := _SHOW_READ_ONLY.fullmatch(request.statement):
             return f"SELECT 'on'::text AS {match[1]}".encode()
         if "'" in request.statement or not request.statement.lstrip().lower().startswith("select"):
             return None  # The function name might be part of the data rather than a call.
-        text, replacements = _RECOVERS.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
+        text, replacements = _IS_IN_RECOVERY_CALL.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
         return text.encode() if replacements else None
 
-    def kind(self, request: Asked) -> str:
+    def counter_name(self, request: PostgresRequest) -> str:
         return "statements" if request.statement else "connections"

@@ -10,8 +10,8 @@ from raftchaos.model.proxy_faults.rate_limit import RateLimitParameters
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.http_fault import HttpFault, HttpToxic
 from raftchaos.proxy.lru import LruTable
-from raftchaos.proxy.matching import Key, path_of
-from raftchaos.proxy.toxic import Answer, Client, Toxic
+from raftchaos.proxy.matching import ClientKey, path_of
+from raftchaos.proxy.toxic import ClientInfo, FaultResponse, Toxic
 
 _BODY = b"raftchaos: an experiment limits the rate of requests\n"
 _ROUNDING_TOLERANCE_SECONDS = 1e-9
@@ -22,16 +22,16 @@ class RateLimitToxic(HttpToxic["RateLimit"]):
 
     __slots__ = ()
 
-    def request(self, exchange: Exchange, now: float) -> Answer | None:
-        if not self.picks(exchange):
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
+        if not self.selects(exchange):
             return None
-        wait_seconds = self.fault.wait(self.client, self.place[0], exchange, now)
+        wait_seconds = self.fault.take_token(self.client, self.request_position[0], exchange, now)
         if wait_seconds == 0:
-            self.fault.passed()
+            self.fault.count_passed()
             return None
         self.fault.effect.touch("requests")
         retry_header = f"Retry-After: {math.ceil(wait_seconds)}"
-        return Answer(self.fault.answer(429, _BODY, exchange.head, retry_header))
+        return FaultResponse(self.fault.encode_response(429, _BODY, exchange.head, retry_header))
 
 
 class RateLimit(HttpFault):
@@ -41,30 +41,32 @@ class RateLimit(HttpFault):
     """
 
     type: ClassVar[str] = "rate_limit"
-    seen_as: ClassVar[str] = RATE_LIMITED
+    event_type: ClassVar[str] = RATE_LIMITED
 
     def __init__(self, parameters: RateLimitParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._interval = 1 / parameters.requests_per_second
+        self._seconds_per_token = 1 / parameters.requests_per_second
         self._burst = parameters.burst
-        self._whole = parameters.per if parameters.per in ("route", "proxy") else ""
-        self._key = None if self._whole else Key(parameters.per)
+        self._shared_scope = parameters.per if parameters.per in ("route", "proxy") else ""
+        self._client_key = None if self._shared_scope else ClientKey(parameters.per)
         self._full_at = LruTable[float]()
 
-    def wait(self, client: Client, position: int, exchange: Exchange, now: float) -> float:
+    def take_token(self, client: ClientInfo, position: int, exchange: Exchange, now: float) -> float:
         """Take a token for this request and return 0, or return the seconds until a token is available."""
-        bucket = self._bucket(client, position, exchange)
+        bucket = self._bucket_key(client, position, exchange)
         full_at = max(self._full_at.get(bucket, now), now)
-        wait_seconds = full_at + self._interval - now - self._burst * self._interval
+        wait_seconds = full_at + self._seconds_per_token - now - self._burst * self._seconds_per_token
         if wait_seconds > _ROUNDING_TOLERANCE_SECONDS:
             return wait_seconds
-        self._full_at.put(bucket, full_at + self._interval)
+        self._full_at.put(bucket, full_at + self._seconds_per_token)
         return 0.0
 
-    def _bucket(self, client: Client, position: int, exchange: Exchange) -> str:
-        if self._whole == "route":
+    def _bucket_key(self, client: ClientInfo, position: int, exchange: Exchange) -> str:
+        if self._shared_scope == "route":
             return f"{exchange.head.method} {path_of(exchange.head)}"
-        return "" if self._key is None else self._key.of(client.address, position, exchange.head) or ""
+        return (
+            "" if self._client_key is None else self._client_key.extract(client.address, position, exchange.head) or ""
+        )
 
-    def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
         return RateLimitToxic(self, position, client)

@@ -16,11 +16,11 @@ from raftchaos.proxy.refusing import RefusingFault
 from raftchaos.proxy.resp import RedisCommand
 
 
-def _words(text: str) -> frozenset[str]:
+def _command_set(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
-_WRITES: Final = _words(
+_WRITE_COMMANDS: Final = _command_set(
     "append bitfield bitop blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin copy decr decrby del expire"
     " expireat flushall flushdb geoadd georadius georadiusbymember geosearchstore getdel getex getset hdel hincrby"
     " hincrbyfloat hmset hset hsetnx incr incrby incrbyfloat linsert lmove lmpop lpop lpush lpushx lrem lset ltrim"
@@ -30,68 +30,77 @@ _WRITES: Final = _words(
     " zpopmax zpopmin zrangestore zrem zremrangebylex zremrangebyrank zremrangebyscore zunionstore"
     " pfdebug restore-asking hexpire hexpireat hpexpire hpexpireat hpersist hgetdel hgetex hsetex"
 )
-_FREES: Final = _words(
+_ALLOWED_WHEN_OUT_OF_MEMORY: Final = _command_set(
     "blmpop blpop brpop bzmpop bzpopmax bzpopmin del expire expireat flushall flushdb getdel getex hdel lmpop lpop lrem"
     " ltrim migrate move persist pexpire pexpireat rename renamenx rpop smove spop srem swapdb unlink xack xautoclaim"
     " xclaim xdel xgroup xreadgroup xtrim zmpop zpopmax zpopmin zrem zremrangebylex zremrangebyrank"
     " zremrangebyscore hpersist hgetdel hgetex"
 )
 """The write commands that a server still executes when its memory is full."""
-_ALWAYS: Final = _words(
+_ALLOWED_WHILE_LOADING: Final = _command_set(
     "auth client command config debug discard echo exec hello info lastsave multi psubscribe publish punsubscribe quit"
     " readonly readwrite replconf reset role select shutdown spublish ssubscribe subscribe sunsubscribe time"
     " unsubscribe unwatch watch acl latency monitor pubsub slowlog"
 )
 """The commands that a server answers while it loads its data."""
-_STALE: Final = _ALWAYS | _words("cluster failover replicaof slaveof")
+_ALLOWED_ON_STALE_REPLICA: Final = _ALLOWED_WHILE_LOADING | _command_set("cluster failover replicaof slaveof")
 """The commands that a replica answers after it has lost its primary."""
-_BUSY: Final = _words("auth discard hello multi quit replconf reset shutdown unwatch watch")
+_ALLOWED_DURING_SCRIPT: Final = _command_set("auth discard hello multi quit replconf reset shutdown unwatch watch")
 """The commands that a server answers while a script is running."""
-_KEYLESS: Final = _STALE | _words(
+_KEYLESS_COMMANDS: Final = _ALLOWED_ON_STALE_REPLICA | _command_set(
     "asking bgrewriteaof bgsave dbsize flushall flushdb function keys lolwut module ping randomkey save scan script"
     " swapdb wait"
 )
-_REPLICA: Final = {b"role:master": b"role:slave\r\nmaster_link_status:up"}
-_ROLE: Final = b"*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:0\r\n$9\r\nconnected\r\n:0\r\n"
+_REPLICA_INFO: Final = {b"role:master": b"role:slave\r\nmaster_link_status:up"}
+_REPLICA_ROLE_REPLY: Final = b"*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:0\r\n$9\r\nconnected\r\n:0\r\n"
 """A replica's reply to ROLE. It names the primary at port 0, which no client can connect to."""
 
 
-class _State(NamedTuple):
+class _ServerState(NamedTuple):
     """A state in which a server rejects some commands."""
 
-    words: str
+    message: str
     """The error message, as Redis 7.0 sends it."""
-    only: frozenset[str] = frozenset()
+    rejected: frozenset[str] = frozenset()
     """The commands that are rejected. If empty, all commands except `allowed` are rejected."""
-    never: frozenset[str] = frozenset()
-    info: Mapping[bytes, bytes] = {}
+    allowed: frozenset[str] = frozenset()
+    info_replacements: Mapping[bytes, bytes] = {}
     """Lines of the replies to INFO and CLUSTER INFO, each with its replacement."""
 
 
-_STATES: Final = {
-    "readonly": _State("READONLY You can't write against a read only replica.", _WRITES, info=_REPLICA),
-    "loading": _State(
-        "LOADING Redis is loading the dataset in memory", never=_ALWAYS, info={b"loading:0": b"loading:1"}
+_SERVER_STATES: Final = {
+    "readonly": _ServerState(
+        "READONLY You can't write against a read only replica.", _WRITE_COMMANDS, info_replacements=_REPLICA_INFO
     ),
-    "oom": _State("OOM command not allowed when used memory > 'maxmemory'.", _WRITES - _FREES),
-    "clusterdown": _State(
-        "CLUSTERDOWN The cluster is down", never=_KEYLESS, info={b"cluster_state:ok": b"cluster_state:fail"}
+    "loading": _ServerState(
+        "LOADING Redis is loading the dataset in memory",
+        allowed=_ALLOWED_WHILE_LOADING,
+        info_replacements={b"loading:0": b"loading:1"},
     ),
-    "masterdown": _State(
+    "oom": _ServerState(
+        "OOM command not allowed when used memory > 'maxmemory'.", _WRITE_COMMANDS - _ALLOWED_WHEN_OUT_OF_MEMORY
+    ),
+    "clusterdown": _ServerState(
+        "CLUSTERDOWN The cluster is down",
+        allowed=_KEYLESS_COMMANDS,
+        info_replacements={b"cluster_state:ok": b"cluster_state:fail"},
+    ),
+    "masterdown": _ServerState(
         "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-        never=_STALE,
-        info={
+        allowed=_ALLOWED_ON_STALE_REPLICA,
+        info_replacements={
             b"role:master": b"role:slave\r\nmaster_link_status:down",
             b"master_link_status:up": b"master_link_status:down",
         },
     ),
-    "noreplicas": _State("NOREPLICAS Not enough good replicas to write.", _WRITES),
-    "busy": _State(
-        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.", never=_BUSY
+    "noreplicas": _ServerState("NOREPLICAS Not enough good replicas to write.", _WRITE_COMMANDS),
+    "busy": _ServerState(
+        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
+        allowed=_ALLOWED_DURING_SCRIPT,
     ),
-    "tryagain": _State("TRYAGAIN Multiple keys request during rehashing of slot", never=_KEYLESS),
+    "tryagain": _ServerState("TRYAGAIN Multiple keys request during rehashing of slot", allowed=_KEYLESS_COMMANDS),
 }
-_READONLY: Final = f"-{_STATES['readonly'].words}\r\n".encode()
+_READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 
 
 class RedisError(RefusingFault):
@@ -102,25 +111,29 @@ class RedisError(RefusingFault):
 
     def __init__(self, parameters: RedisErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._state = _STATES[parameters.error]
+        self._state = _SERVER_STATES[parameters.error]
         match = parameters.match
-        self._names = [Glob(name.lower()) for name in match.command or ()] if match else []
-        self._keys = [Glob(key) for key in match.key or ()] if match else []
-        self._error = f"-{self._state.words}\r\n".encode()
+        self._command_globs = [Glob(name.lower()) for name in match.command or ()] if match else []
+        self._key_globs = [Glob(key) for key in match.key or ()] if match else []
+        self._error_reply = f"-{self._state.message}\r\n".encode()
 
-    def answer(self, request: RedisCommand) -> bytes | None:
+    def error_reply(self, request: RedisCommand) -> bytes | None:
         name = request.name
         state = self._state
-        is_rejected = name in state.only if state.only else name not in state.never
-        if self._names:
-            is_rejected = any(glob.matches(name) for glob in self._names)
-        if is_rejected and (not self._keys or any(glob.matches(request.argument) for glob in self._keys)):
+        is_rejected = name in state.rejected if state.rejected else name not in state.allowed
+        if self._command_globs:
+            is_rejected = any(glob.matches(name) for glob in self._command_globs)
+        if is_rejected and (not self._key_globs or any(glob.matches(request.argument) for glob in self._key_globs)):
             # A replica rejects writes as READONLY, even when its primary is down.
-            return _READONLY if state is _STATES["masterdown"] and name in _WRITES else self._error
-        self.unmatched()
+            return (
+                _READONLY_REPLY
+                if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS
+                else self._error_reply
+            )
+        self.count_unmatched()
         return None
 
-    def kind(self, request: RedisCommand) -> str:
+    def counter_name(self, request: RedisCommand) -> str:
         return "commands"
 
     def amend(self, request: RedisCommand) -> Callable[[bytes], bytes] | None:
@@ -129,13 +142,13 @@ class RedisError(RefusingFault):
         With a matcher, only some commands fail, so the server keeps reporting its true state.
         """
         name = request.name
-        replacements = {} if self._names or self._keys else self._state.info
+        replacements = {} if self._command_globs or self._key_globs else self._state.info_replacements
         if replacements and (name == "info" or (name, request.argument.lower()) == ("cluster", "info")):
-            return partial(_info, replacements)
-        return _as_replica if name in ("role", "hello") and b"role:master" in replacements else None
+            return partial(_rewrite_info_reply, replacements)
+        return _rewrite_role_reply if name in ("role", "hello") and b"role:master" in replacements else None
 
 
-def _info(replacements: Mapping[bytes, bytes], reply: bytes) -> bytes:
+def _rewrite_info_reply(replacements: Mapping[bytes, bytes], reply: bytes) -> bytes:
     """Replace lines in a reply to INFO, which is a bulk string (`$`) or a RESP3 verbatim string (`=`)."""
     if reply[:1] not in b"$=":  # The reply is an error, or QUEUED within a transaction.
         return reply
@@ -147,8 +160,8 @@ def _info(replacements: Mapping[bytes, bytes], reply: bytes) -> bytes:
     return b"%s%d\r\n%s\r\n" % (reply[:1], len(text), text)
 
 
-def _as_replica(reply: bytes) -> bytes:
+def _rewrite_role_reply(reply: bytes) -> bytes:
     """Rewrite a primary's reply to ROLE or HELLO into that of a replica."""
     if reply.startswith(b"*3\r\n$6\r\nmaster\r\n"):
-        return _ROLE
+        return _REPLICA_ROLE_REPLY
     return reply.replace(b"role\r\n$6\r\nmaster\r\n", b"role\r\n$7\r\nreplica\r\n")

@@ -10,11 +10,11 @@ from typing import ClassVar
 
 from raftchaos import limits
 from raftchaos.model.proxy_faults.reset_peer import ResetPeerParameters
-from raftchaos.proxy.commands import Ending
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.delayline import NEVER
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 
 class ResetToxic(ConnectionToxic["ResetPeer"]):
@@ -22,49 +22,49 @@ class ResetToxic(ConnectionToxic["ResetPeer"]):
 
     __slots__ = ()
 
-    ends: ClassVar[bool] = True
+    may_close: ClassVar[bool] = True
 
-    def begin(self, at: float) -> None:
+    def start_timer(self, at: float) -> None:
         """Schedule the reset for `afterMs` after the time `at`."""
-        self.wake_at = at + self.fault.after
+        self.wake_at = at + self.fault.delay_seconds
 
-    def wake(self, now: float) -> None:
+    def on_wake(self, now: float) -> None:
         self.wake_at = NEVER
         self.fault.effect.touch("connections")
-        self.ending = Ending.RESET
+        self.close_mode = CloseMode.RESET
 
 
 class FirstByteResetToxic(ResetToxic):
     """Starts the timer at the first byte of one connection, and holds back the data until the reset."""
 
-    __slots__ = ("_began",)
+    __slots__ = ("_timer_started",)
 
     def __init__(self, fault: ResetPeer, position: int) -> None:
         super().__init__(fault, position)
-        self._began = False
+        self._timer_started = False
 
-    def window(self, direction: int) -> int:
-        return limits.PROXY_SHAPED
+    def buffer_limit(self, direction: int) -> int:
+        return limits.MAX_SHAPED_BYTES
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        if not self._began:
-            self._began = True
-            self.begin(at)
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        if not self._timer_started:
+            self._timer_started = True
+            self.start_timer(at)
         return [(NEVER, data)]
 
-    def end(self, direction: int, at: float) -> float:
-        if not self._began:
-            self._began = True
-            self.begin(at)
+    def end_due_at(self, direction: int, at: float) -> float:
+        if not self._timer_started:
+            self._timer_started = True
+            self.start_timer(at)
         return NEVER
 
-    def wake(self, now: float) -> None:
-        super().wake(now)
-        self.cut = self.ending
-        self.ending = None
+    def on_wake(self, now: float) -> None:
+        super().on_wake(now)
+        self.cut_mode = self.close_mode
+        self.close_mode = None
 
 
 class ResetPeer(ConnectionFault):
@@ -74,13 +74,13 @@ class ResetPeer(ConnectionFault):
 
     def __init__(self, parameters: ResetPeerParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.after = parameters.after_ms / 1000
+        self.delay_seconds = parameters.after_ms / 1000
         self.waits_for_data = parameters.since == "firstByte"
         self.directions = DIRECTIONS[parameters.direction]
 
-    def touch(self, position: int, client: Client, now: float) -> ResetToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ResetToxic:
         if self.waits_for_data:
             return FirstByteResetToxic(self, position)
         toxic = ResetToxic(self, position)
-        toxic.begin(now)
+        toxic.start_timer(now)
         return toxic

@@ -10,41 +10,41 @@ from raftchaos.model.proxy_faults.slicer import SlicerParameters
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
-_UNFELT: Final = 0.001
+_NEGLIGIBLE_PAUSE_SECONDS: Final = 0.001
 """Data that fits in one piece and is delayed by at most this much does not test its reader, so it is not counted."""
 
 
 class SlicerToxic(ConnectionToxic["Slicer"]):
     """Splits the data of one connection into pieces."""
 
-    __slots__ = ("_free", "_pieces")
+    __slots__ = ("_last_piece_at", "_piece_count")
 
     def __init__(self, fault: Slicer, position: int) -> None:
         super().__init__(fault, position)
-        self._free = [0.0, 0.0]
-        self._pieces = 0
+        self._last_piece_at = [0.0, 0.0]
+        self._piece_count = 0
 
-    def window(self, direction: int) -> int:
-        return limits.PROXY_SHAPED
+    def buffer_limit(self, direction: int) -> int:
+        return limits.MAX_SHAPED_BYTES
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         fault = self.fault
-        send_at = max(self._free[direction], at)
-        chunks: Chunks = []
+        send_at = max(self._last_piece_at[direction], at)
+        chunks: TimedChunks = []
         start = 0
         while start < len(data):
-            end = start + fault.size(self.position, self._pieces)
-            self._pieces += 1
-            send_at += fault.pause
+            end = start + fault.draw_size(self.position, self._piece_count)
+            self._piece_count += 1
+            send_at += fault.pause_seconds
             chunks.append((send_at, data[start:end]))
             start = end
-        self._free[direction] = send_at
-        if len(chunks) > 1 or fault.pause > _UNFELT:
+        self._last_piece_at[direction] = send_at
+        if len(chunks) > 1 or fault.pause_seconds > _NEGLIGIBLE_PAUSE_SECONDS:
             fault.effect.touch("pieces", len(chunks))
         return chunks
 
@@ -53,21 +53,25 @@ class Slicer(ConnectionFault):
     """Slices data into pieces whose sizes are uniformly distributed around an average."""
 
     type: ClassVar[str] = "slicer"
-    seen_as: ClassVar[str] = SHAPED
+    event_type: ClassVar[str] = SHAPED
 
     def __init__(self, parameters: SlicerParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._average = parameters.average_bytes
-        self._variation = parameters.variation_bytes
-        self.pause = parameters.delay_ms / 1000
+        self._average_bytes = parameters.average_bytes
+        self._variation_bytes = parameters.variation_bytes
+        self.pause_seconds = parameters.delay_ms / 1000
         self.directions = DIRECTIONS[parameters.direction]
 
-    def size(self, *position: int | str) -> int:
+    def draw_size(self, *position: int | str) -> int:
         """Return the size in bytes of the piece at this position."""
-        if not self._variation:
-            return self._average
-        return self._average - self._variation + int(draw(self.seed, "size", *position) * (2 * self._variation + 1))
+        if not self._variation_bytes:
+            return self._average_bytes
+        return (
+            self._average_bytes
+            - self._variation_bytes
+            + int(draw(self.seed, "size", *position) * (2 * self._variation_bytes + 1))
+        )
 
-    def touch(self, position: int, client: Client, now: float) -> SlicerToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> SlicerToxic:
         self.effect.add("connections")
         return SlicerToxic(self, position)

@@ -7,7 +7,7 @@ from typing import ClassVar
 from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.slow_close import SlowCloseParameters
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import DIRECTIONS, Client
+from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo
 
 
 class SlowCloseToxic(ConnectionToxic["SlowClose"]):
@@ -18,22 +18,22 @@ class SlowCloseToxic(ConnectionToxic["SlowClose"]):
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def end(self, direction: int, at: float) -> float:
-        if self.fault.delay:
+    def end_due_at(self, direction: int, at: float) -> float:
+        if self.fault.delay_seconds:
             self.fault.effect.touch("ends")
-        return at + self.fault.delay
+        return at + self.fault.delay_seconds
 
 
 class SlowClose(ConnectionFault):
     """Keeps one end of each selected connection open for `delayMs` after the other end has closed."""
 
     type: ClassVar[str] = "slow_close"
-    seen_as: ClassVar[str] = SHAPED
+    event_type: ClassVar[str] = SHAPED
 
     def __init__(self, parameters: SlowCloseParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.delay = parameters.delay_ms / 1000
+        self.delay_seconds = parameters.delay_ms / 1000
         self.directions = DIRECTIONS[parameters.direction]
 
-    def touch(self, position: int, client: Client, now: float) -> SlowCloseToxic:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> SlowCloseToxic:
         return SlowCloseToxic(self, position)

@@ -10,9 +10,9 @@ from typing import ClassVar, Final
 
 from raftchaos.model.proxy_faults.tls_handshake import TlsHandshakeParameters
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import Client
+from raftchaos.proxy.toxic import ClientInfo
 
-_SLOW: Final = 5000.0
+_DEFAULT_DELAY_MS: Final = 5000.0
 
 
 class TlsHandshake(ConnectionFault):
@@ -22,18 +22,18 @@ class TlsHandshake(ConnectionFault):
 
     def __init__(self, parameters: TlsHandshakeParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.certificate = parameters.problem if parameters.needs_stand_in else ""
+        self.certificate_problem = parameters.problem if parameters.needs_issued_certificate else ""
         """The defect of the certificate, such as "expired", or "" if the regular certificate is used."""
-        self.delay = (_SLOW if parameters.delay_ms is None else parameters.delay_ms) / 1000
+        self.delay_seconds = (_DEFAULT_DELAY_MS if parameters.delay_ms is None else parameters.delay_ms) / 1000
         """The time to wait before a handshake with the regular certificate begins."""
 
-    def greets(self, address: str) -> bool:
+    def selects_client(self, address: str) -> bool:
         """Return whether the fault affects the next client, which has this IP address, and count the client."""
-        return super().attach(Client(address), 0.0) is not None
+        return super().attach(ClientInfo(address), 0.0) is not None
 
-    def attach(self, client: Client, now: float) -> None:
+    def attach(self, client: ClientInfo, now: float) -> None:
         """Attach no toxic, because the handshake is already over."""
 
-    def touch(self, position: int, client: Client, now: float) -> ConnectionToxic[TlsHandshake]:
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionToxic[TlsHandshake]:
         self.effect.touch("connections")
         return ConnectionToxic(self, position)

@@ -38,6 +38,6 @@ BY_NAME: Final = {metric.name: metric for metric in (*METRICS, *operator.METRICS
 """All metrics by name, including those of the Kubernetes operator."""
 
 
-def series_most(nodes: int, running: int, ended: int, voters: int) -> int:
+def max_series(nodes: int, running: int, ended: int, voters: int) -> int:
     """Return the maximum number of series that a peer exports, given the numbers of nodes, tasks and voters."""
-    return sum(metric.series_most(nodes, running, ended, voters) for metric in METRICS)
+    return sum(metric.max_series(nodes, running, ended, voters) for metric in METRICS)

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core.foretold import COMPONENTS, FAILURES, FORETOLD, LIMITED
-from raftchaos.core.measures.health import SCALES, TOTAL
+from raftchaos.core.foretold import COMPONENTS, EXHAUSTIBLE_RESOURCES, FORECAST_FAILURE_REASONS, FORECAST_METRICS
+from raftchaos.core.measures.health import COMPONENT_SCALES, TOTAL
 from raftchaos.model.api.analytics import AnomalyType
 from raftchaos.model.events import EventType
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 EVENT_VALUES: Final = (*(str(event) for event in EventType), OTHER)
-HEALTH: Final = (TOTAL, *SCALES)
+HEALTH_COMPONENTS: Final = (TOTAL, *COMPONENT_SCALES)
 """The total health score and its components."""
 SEVERITIES: Final = ("low", "medium", "high")
 """The labels for the lower, middle and upper third of an anomaly's severity."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
-_DUE: Final = "of the last insight whose forecast time has passed; NaN before the first"
+_OF_LAST_DUE_INSIGHT: Final = "of the last insight whose forecast time has passed; NaN before the first"
 
 METRICS: Final = (
     Metric(
@@ -53,7 +53,7 @@ METRICS: Final = (
         "gauge",
         "0 to 100",
         "Health of this peer's node in the last minute, points of each component; NaN where it is unknown",
-        {"component": HEALTH},
+        {"component": HEALTH_COMPONENTS},
     ),
     Metric(
         "raftchaos_predictions_total",
@@ -81,35 +81,35 @@ METRICS: Final = (
         "forecasts",
         "Forecasts that failed, by cause: too few minutes without faults were recorded, they have too many gaps, or "
         "a candidate model could not be fitted and another one was used",
-        {"reason": FAILURES},
+        {"reason": FORECAST_FAILURE_REASONS},
     ),
     Metric(
         "raftchaos_forecast_predicted",
         "gauge",
         "as the metric",
-        f"Value predicted half an hour ahead, {_DUE}",
-        {"metric": FORETOLD},
+        f"Value predicted half an hour ahead, {_OF_LAST_DUE_INSIGHT}",
+        {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_lower",
         "gauge",
         "as the metric",
-        f"Lower end of the 95 % interval {_DUE}",
-        {"metric": FORETOLD},
+        f"Lower end of the 95 % interval {_OF_LAST_DUE_INSIGHT}",
+        {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_upper",
         "gauge",
         "as the metric",
-        f"Upper end of the 95 % interval {_DUE}",
-        {"metric": FORETOLD},
+        f"Upper end of the 95 % interval {_OF_LAST_DUE_INSIGHT}",
+        {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_actual",
         "gauge",
         "as the metric",
-        f"Actual value at the time {_DUE}",
-        {"metric": FORETOLD},
+        f"Actual value at the time {_OF_LAST_DUE_INSIGHT}",
+        {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_crossing_probability",
@@ -117,7 +117,7 @@ METRICS: Final = (
         "0 to 1",
         "Probability, by the newest insight, that the resource is exhausted within half an hour; NaN before the first "
         "insight",
-        {"metric": LIMITED},
+        {"metric": EXHAUSTIBLE_RESOURCES},
     ),
     Metric(
         "raftchaos_decomposition",
@@ -125,7 +125,7 @@ METRICS: Final = (
         "as the metric; events per five minutes",
         "The latest five minutes of a metric, split by STL so that observed = trend + seasonal + remainder; NaN until "
         "50 minutes are recorded, and for five minutes without a reading",
-        {"metric": FORETOLD, "component": COMPONENTS},
+        {"metric": FORECAST_METRICS, "component": COMPONENTS},
     ),
     Metric(
         "raftchaos_recording_dropped_total",

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.model.nodes import NodeStatus
-from raftchaos.telemetry.catalogue.metric import Metric, Names
+from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 
 NODE_STATUSES: Final = tuple(str(status) for status in NodeStatus)
 
@@ -16,16 +16,18 @@ METRICS: Final = (
         "gauge",
         "0 or 1",
         "Whether the node has this status",
-        {"node": Names.NODES, "status": NODE_STATUSES},
+        {"node": DynamicLabel.NODES, "status": NODE_STATUSES},
         cluster_wide=True,
     ),
-    Metric("raftchaos_node_drained", "gauge", "0 or 1", "Whether the node is drained", {"node": Names.NODES}, True),
+    Metric(
+        "raftchaos_node_drained", "gauge", "0 or 1", "Whether the node is drained", {"node": DynamicLabel.NODES}, True
+    ),
     Metric(
         "raftchaos_node_heartbeat_total",
         "counter",
         "pings",
         "Pings of the node that this peer answered as the leader",
-        {"node": Names.NODES},
+        {"node": DynamicLabel.NODES},
     ),
     Metric("raftchaos_leader_term", "gauge", "terms", "The current Raft term of this peer"),
     Metric("raftchaos_is_leader", "gauge", "0 or 1", "Whether this peer is the leader"),
@@ -49,7 +51,8 @@ METRICS: Final = (
         "raftchaos_lease_age_seconds",
         "gauge",
         "seconds",
-        f"Time since this peer sent the ping that last renewed its lease, which ends at {limits.LEASE:g}. NaN before "
+        f"Time since this peer sent the ping that last renewed its lease, which ends at {limits.LEASE_SECONDS:g}. "
+        "NaN before "
         "the first",
     ),
 )

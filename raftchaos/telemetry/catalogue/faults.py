@@ -9,10 +9,10 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 FAULT_VALUES: Final = (*FAULTS, OTHER)
-MISMATCHES: Final = ("missing", "leftOver", "unreadable")
+MISMATCH_KINDS: Final = ("missing", "leftOver", "unreadable")
 REVERT_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 15.0, 60.0)
 
-_TWICE: Final = f"in two checks in a row, {limits.FAULT_LOOK:g} s apart for active types"
+_IN_TWO_CHECKS: Final = f"in two checks in a row, {limits.DRIFT_CHECK_INTERVAL:g} s apart for active types"
 
 METRICS: Final = (
     Metric(
@@ -62,14 +62,15 @@ METRICS: Final = (
         "raftchaos_fault_mismatches",
         "gauge",
         "faults",
-        f"Faults for which undo journal and machine disagreed {_TWICE}: `missing` is not active, `leftOver` is active "
+        f"Faults for which undo journal and machine disagreed {_IN_TWO_CHECKS}: `missing` is not active, "
+        "`leftOver` is active "
         "without an undo record, `unreadable` could not be read",
-        {"kind": MISMATCHES},
+        {"kind": MISMATCH_KINDS},
     ),
     Metric(
         "raftchaos_orphaned_faults",
         "gauge",
         "faults",
-        f"Faults of tasks that were read back as active without a lease, or without an undo record, {_TWICE}",
+        f"Faults of tasks that were read back as active without a lease, or without an undo record, {_IN_TWO_CHECKS}",
     ),
 )

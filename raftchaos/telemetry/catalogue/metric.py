@@ -14,7 +14,7 @@ OTHER: Final = "other"
 """The label value that stands for all values that the catalog does not list."""
 
 
-class Names(Enum):
+class DynamicLabel(Enum):
     """A label whose values are known only at run time. Each member's text describes them for the documentation.
 
     A series disappears together with the node, task or other object that it names.
@@ -24,30 +24,30 @@ class Names(Enum):
     MEMBERS = "names of the registered nodes; only at the leader"
     VOTERS = "names of the other voters"
     SELF = "the name of this peer"
-    RUNNING = f"ids of tasks that run, pause, revert or recover (the newest {limits.TASK_SERIES})"
-    TASKS = f"{RUNNING} and of the last {limits.TASK_SERIES} that ended"
-    ENDPOINTS = f"the first {limits.ENDPOINT_SERIES} endpoints that are still in use, and `{OTHER}`"
-    OPERATIONS = f"the first {limits.OPERATIONS} commands and queries that are still in use, and `{OTHER}`"
+    RUNNING = f"ids of tasks that run, pause, revert or recover (the newest {limits.MAX_TASK_SERIES})"
+    TASKS = f"{RUNNING} and of the last {limits.MAX_TASK_SERIES} that ended"
+    ENDPOINTS = f"the first {limits.MAX_ENDPOINT_SERIES} endpoints that are still in use, and `{OTHER}`"
+    OPERATIONS = f"the first {limits.MAX_OPERATION_NAMES} commands and queries that are still in use, and `{OTHER}`"
     PROXY = "the proxy of the operation"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
-    RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.TASK_SERIES})"
+    RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     RELEASE = "the release"
     PYTHON = "the version of Python"
 
-    def count(self, nodes: int, running: int, ended: int, voters: int) -> int:
+    def max_values(self, nodes: int, running: int, ended: int, voters: int) -> int:
         """Return the maximum number of values, given the numbers of nodes, running and ended tasks, and voters."""
         return {
-            Names.NODES: nodes,
-            Names.MEMBERS: nodes,
-            Names.VOTERS: voters,
-            Names.RUNNING: min(running, limits.TASK_SERIES),
-            Names.TASKS: min(running, limits.TASK_SERIES) + min(ended, limits.TASK_SERIES),
-            Names.ENDPOINTS: limits.ENDPOINT_SERIES + 1,
-            Names.OPERATIONS: limits.OPERATIONS + 1,
+            DynamicLabel.NODES: nodes,
+            DynamicLabel.MEMBERS: nodes,
+            DynamicLabel.VOTERS: voters,
+            DynamicLabel.RUNNING: min(running, limits.MAX_TASK_SERIES),
+            DynamicLabel.TASKS: min(running, limits.MAX_TASK_SERIES) + min(ended, limits.MAX_TASK_SERIES),
+            DynamicLabel.ENDPOINTS: limits.MAX_ENDPOINT_SERIES + 1,
+            DynamicLabel.OPERATIONS: limits.MAX_OPERATION_NAMES + 1,
         }.get(self, 1)
 
 
-Values = tuple[str, ...] | Names
+LabelValues = tuple[str, ...] | DynamicLabel
 """The values of a label: either a complete list, or a description of those that occur at run time."""
 
 
@@ -58,8 +58,8 @@ class Metric:
     name: str
     type: Literal["gauge", "counter", "histogram"]
     unit: str
-    meaning: str
-    labels: Mapping[str, Values] = field(default_factory=dict)
+    description: str
+    labels: Mapping[str, LabelValues] = field(default_factory=dict)
     cluster_wide: bool = False
     """Whether the metric describes the whole cluster, so that every peer exports it.
 
@@ -67,10 +67,10 @@ class Metric:
     """
     buckets: tuple[float, ...] = ()
 
-    def series_most(self, nodes: int, running: int, ended: int, voters: int) -> int:
+    def max_series(self, nodes: int, running: int, ended: int, voters: int) -> int:
         """Return the maximum number of series. A histogram has one per bucket, plus `+Inf`, `_count` and `_sum`."""
         sizes = (
-            values.count(nodes, running, ended, voters) if isinstance(values, Names) else len(values)
+            values.max_values(nodes, running, ended, voters) if isinstance(values, DynamicLabel) else len(values)
             for values in self.labels.values()
         )
         return math.prod(sizes) * (len(self.buckets) + 3 if self.buckets else 1)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import errors
-from raftchaos.telemetry.catalogue.metric import OTHER, Metric, Names
+from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
 
 ERROR_TYPES: Final = (
     errors.ApiServerFailed.spec.code,
@@ -15,7 +15,7 @@ ERROR_TYPES: Final = (
 )
 EVENTS: Final = ("ADDED", "MODIFIED", "DELETED")
 DURATION_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
-_ONE: Final = {"namespace": Names.NAMESPACES, "name": Names.RESOURCES}
+_RESOURCE_LABELS: Final = {"namespace": DynamicLabel.NAMESPACES, "name": DynamicLabel.RESOURCES}
 
 METRICS: Final = (
     Metric(
@@ -62,21 +62,21 @@ METRICS: Final = (
         "gauge",
         "ratio",
         "Progress of the experiment, 0 to 1, as its status has it",
-        _ONE,
+        _RESOURCE_LABELS,
     ),
     Metric(
         "raftchaos_operator_orchestration_step",
         "gauge",
         "steps",
         "The step that the experiment is at, counted from 1; 0 before the first",
-        _ONE,
+        _RESOURCE_LABELS,
     ),
     Metric(
         "raftchaos_operator_orchestration_failed_steps",
         "gauge",
         "steps",
         "How many of its steps have failed",
-        _ONE,
+        _RESOURCE_LABELS,
     ),
 )
 """The operator's metrics, in the order in which they are exported."""

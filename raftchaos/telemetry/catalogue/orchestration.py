@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos.core.planning.estimate import StepStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
-from raftchaos.telemetry.catalogue.metric import OTHER, Metric, Names
+from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
 
 TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)
 MODES: Final = tuple(str(mode) for mode in CoordinationMode)
@@ -36,7 +36,7 @@ METRICS: Final = (
         "gauge",
         "0 or 1",
         "Whether the task has this status",
-        {"task": Names.TASKS, "status": TASK_STATUSES},
+        {"task": DynamicLabel.TASKS, "status": TASK_STATUSES},
         cluster_wide=True,
     ),
     Metric(
@@ -69,7 +69,7 @@ METRICS: Final = (
         "gauge",
         "ratio",
         "Estimated progress of the task, 0 to 1",
-        {"task": Names.RUNNING},
+        {"task": DynamicLabel.RUNNING},
         cluster_wide=True,
     ),
     Metric(
@@ -77,7 +77,7 @@ METRICS: Final = (
         "gauge",
         "steps",
         "The step that the task is at, counted from 1; 0 before the first",
-        {"task": Names.RUNNING},
+        {"task": DynamicLabel.RUNNING},
         cluster_wide=True,
     ),
     Metric(
@@ -85,7 +85,7 @@ METRICS: Final = (
         "gauge",
         "iterations",
         "The iteration that the task is in, counted from 1; 0 before the first",
-        {"task": Names.RUNNING},
+        {"task": DynamicLabel.RUNNING},
         cluster_wide=True,
     ),
     Metric(
@@ -93,7 +93,7 @@ METRICS: Final = (
         "gauge",
         "seconds",
         "How long the task has been running, or ran; 0 before its first run was planned",
-        {"task": Names.TASKS},
+        {"task": DynamicLabel.TASKS},
         cluster_wide=True,
     ),
     Metric(
@@ -101,7 +101,7 @@ METRICS: Final = (
         "gauge",
         "steps",
         "How many steps of the task have this status",
-        {"task": Names.RUNNING, "status": STEP_STATUSES},
+        {"task": DynamicLabel.RUNNING, "status": STEP_STATUSES},
         cluster_wide=True,
     ),
     Metric(

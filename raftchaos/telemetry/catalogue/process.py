@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.telemetry.catalogue.metric import Metric, Names
+from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 from raftchaos.telemetry.catalogue.raft import LATE_BUCKETS
 
 COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load")
@@ -57,6 +57,6 @@ METRICS: Final = (
         "gauge",
         "always 1",
         "Name and release of this peer",
-        {"node": Names.SELF, "version": Names.RELEASE, "python": Names.PYTHON},
+        {"node": DynamicLabel.SELF, "version": DynamicLabel.RELEASE, "python": DynamicLabel.PYTHON},
     ),
 )

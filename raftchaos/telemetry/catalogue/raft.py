@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.telemetry.catalogue.metric import Metric, Names
+from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 
 COMMIT_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 LATE_BUCKETS: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
@@ -27,7 +27,7 @@ METRICS: Final = (
         "gauge",
         "0 or 1",
         "Whether this peer is connected to that voter",
-        {"node": Names.SELF, "peer": Names.VOTERS},
+        {"node": DynamicLabel.SELF, "peer": DynamicLabel.VOTERS},
     ),
     Metric("raftchaos_raft_log_index", "gauge", "index", "Index of the last entry in this peer's Raft log"),
     Metric("raftchaos_raft_log_entries", "gauge", "entries", "Entries in this peer's Raft log"),
@@ -44,7 +44,7 @@ METRICS: Final = (
         "gauge",
         "entries",
         "Committed entries that the member has not yet confirmed to this peer, the leader",
-        {"node": Names.MEMBERS},
+        {"node": DynamicLabel.MEMBERS},
     ),
     Metric(
         "raftchaos_raft_commit_seconds",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.notifiers import TYPES
+from raftchaos.model.notifiers import NOTIFIER_TYPES as TYPES
 from raftchaos.telemetry.catalogue.metric import Metric
 
 NOTIFIER_TYPES: Final = TYPES
@@ -24,7 +24,7 @@ METRICS: Final = (
         "raftchaos_notices_waiting",
         "gauge",
         "notices",
-        f"Notices not yet confirmed by every receiver; {limits.NOTICES} at most",
+        f"Notices not yet confirmed by every receiver; {limits.MAX_PENDING_NOTICES} at most",
         cluster_wide=True,
     ),
     Metric(

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.core.measures.traffic import PROTOCOLS, STATUSES
-from raftchaos.telemetry.catalogue.metric import OTHER, Metric, Names
+from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
 
 LATENCY_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
-_OPERATION: Final = {"proxy": Names.PROXY, "operation": Names.OPERATIONS}
+_OPERATION_LABELS: Final = {"proxy": DynamicLabel.PROXY, "operation": DynamicLabel.OPERATIONS}
 
 METRICS: Final = (
     Metric(
@@ -54,7 +54,7 @@ METRICS: Final = (
         "requests",
         "Requests that a fault has answered, changed or delayed, or on whose connection a fault acts on bytes, "
         "by endpoint",
-        {"endpoint": Names.ENDPOINTS},
+        {"endpoint": DynamicLabel.ENDPOINTS},
     ),
     Metric(
         "raftchaos_protocol_events_total",
@@ -69,21 +69,21 @@ METRICS: Final = (
         "counter",
         "requests",
         "Commands and queries to databases and brokers, by name: `GET`, `update orders`",
-        _OPERATION,
+        _OPERATION_LABELS,
     ),
     Metric(
         "raftchaos_operation_failures_total",
         "counter",
         "requests",
         "Commands and queries that were answered with an error, or not at all",
-        _OPERATION,
+        _OPERATION_LABELS,
     ),
     Metric(
         "raftchaos_operation_seconds",
         "histogram",
         "seconds",
         "Time from a command or query until its client has the response, within 1 %",
-        _OPERATION,
+        _OPERATION_LABELS,
         buckets=LATENCY_BUCKETS,
     ),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from tests.simulation.checks.fault_check import FaultCheck
 from tests.simulation.checks.halt_check import HaltCheck
 from tests.simulation.checks.history_check import HistoryCheck
@@ -41,7 +41,7 @@ class Checks:
         """Its loop has made a turn."""
         self.log.turned(peer)
 
-    def applied(self, peer: PeerProcess, entry: Entry, result: dict[str, Any]) -> None:
+    def applied(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
         """It has applied a command."""
         self.state.applied(peer, entry, result)
         self.halts.applied(peer, entry)

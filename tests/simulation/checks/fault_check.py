@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.agent.records import Phase
+from raftchaos.agent.records import LocalRunPhase
 from raftchaos.core.progress import slot_of
 from raftchaos.model.runs import RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
@@ -27,7 +27,7 @@ def overdue(machine: Machine, since: float) -> bool:
     """Whether everything that had to be reverted at this instant of the machine's clock must be off by now."""
     if not machine.able or machine.undo_fails:
         return False
-    return machine.boot() > max(since, machine.able_since) + limits.REVERT + SLACK
+    return machine.boot() > max(since, machine.able_since) + limits.REVERT_BUDGET + SLACK
 
 
 class FaultCheck:
@@ -87,7 +87,7 @@ class FaultCheck:
     def _counts(machine: Machine, effects: list[Effect]) -> bool:
         """Not the exceptions of G1: a machine on which nobody could revert what is on."""
         now = machine.boot()
-        return any(now <= effect.leases.get(effect.epoch, 0.0) + limits.REVERT for effect in effects)
+        return any(now <= effect.leases.get(effect.epoch, 0.0) + limits.REVERT_BUDGET for effect in effects)
 
     def _within_limits(self, on: dict[Machine, list[Effect]]) -> None:
         """A limit binds while its task runs and has started something: what it is only taking back, it may have to
@@ -117,7 +117,10 @@ class FaultCheck:
     @staticmethod
     def _held(peer: PeerProcess) -> Iterator[RunId]:
         """Runs that a peer with a lease believes to be on."""
-        if peer.keeper.running():
+        if peer.keeper.has_lease():
             for run, local in peer.agent._runs.items():
-                if local.phase in (Phase.STARTING, Phase.ON) and local.lease == peer.keeper.lease.epoch:
+                if (
+                    local.phase in (LocalRunPhase.STARTING, LocalRunPhase.ON)
+                    and local.lease_epoch == peer.keeper.lease.epoch
+                ):
                     yield run

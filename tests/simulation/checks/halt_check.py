@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from tests.simulation.checks.fault_check import SLACK, overdue
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ class HaltCheck:
         self._since: float | None = None
         self._newest = 0
 
-    def applied(self, peer: PeerProcess, entry: Entry) -> None:
+    def applied(self, peer: PeerProcess, entry: CommittedEntry) -> None:
         """Whether it halts the cluster or lifts its last halt."""
         if entry.index <= self._newest:
             return
@@ -39,17 +39,20 @@ class HaltCheck:
 
     def injected(self, machine: Machine, effect: Effect) -> None:
         """Nothing begins once every lease of the time before has ended."""
-        if self._since is not None and self._world.now > self._since + limits.LEASE / 0.99 + SLACK:
+        if self._since is not None and self._world.now > self._since + limits.LEASE_SECONDS / 0.99 + SLACK:
             since = self._world.now - self._since
             self._world.violated("G6", f"{effect.key} was injected on {machine.name} {since:.2f} s after a halt")
 
     def look(self) -> None:
         """Nothing is on when every lease of the time before has ended and was reverted."""
-        if self._since is None or self._world.now <= self._since + (limits.LEASE + limits.REVERT) / 0.99 + SLACK:
+        if (
+            self._since is None
+            or self._world.now <= self._since + (limits.LEASE_SECONDS + limits.REVERT_BUDGET) / 0.99 + SLACK
+        ):
             return
         for machine in self._cluster.machines.values():
             for effect in machine.active():
-                if effect.kind == "proxy" or overdue(machine, machine.boot() - limits.REVERT - 2 * SLACK):
+                if effect.kind == "proxy" or overdue(machine, machine.boot() - limits.REVERT_BUDGET - 2 * SLACK):
                     self._world.violated(
                         "G6", f"{effect.key} is on {machine.name} {self._world.now - self._since:.2f} s after a halt"
                     )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from raftchaos.core.history import load
+from raftchaos.core.history import decode_summary
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
@@ -69,7 +69,7 @@ class HistoryCheck:
     def endings(self, peer: PeerProcess) -> dict[str, str]:
         """How the accepted tasks have ended."""
         finished = peer.state.state.finished
-        return {task: str(load(finished[task]).status) for task in self.accepted if task in finished}
+        return {task: str(decode_summary(finished[task]).status) for task in self.accepted if task in finished}
 
     def _answered(self, index: int) -> None:
         self.answers += 1

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from raftchaos.core import commands as c
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.invariants import check
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import RaftchaosError
@@ -40,7 +40,7 @@ class StateCheck:
         self.kinds: dict[str, int] = {}
         """How many commands of each kind were accepted."""
 
-    def applied(self, peer: PeerProcess, entry: Entry, result: dict[str, Any]) -> None:
+    def applied(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
         """One command on one peer."""
         first = self._results.setdefault(entry.index, (entry.command, result))
         if first[0] != entry.command or first[1] != result:
@@ -55,7 +55,7 @@ class StateCheck:
             self.newest = entry.index
             self._first_time(peer, entry, result)
 
-    def _first_time(self, peer: PeerProcess, entry: Entry, result: dict[str, Any]) -> None:
+    def _first_time(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
         self.state = peer.state.state
         for problem in check(peer.state.state):
             self._world.violated("STATE", f"after entry {entry.index}: {problem}")

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.core.history import load
+from raftchaos.core.history import decode_summary
 from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from tests.simulation.service import ASKED_EVERY, PROBE
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
 
-UNSEEN = 2 * limits.FAILURE_AFTER + 5.0
+UNSEEN = 2 * limits.NODE_FAILURE_TIMEOUT + 5.0
 """Seconds in which nobody may have asked: a node is lost, and so is the next one, and then there is no leader."""
 
 
@@ -38,7 +38,7 @@ class VerdictCheck:
             self._judge(name, self._begun.pop(name), self._faulty.pop(name, (0.0, 0.0)))
 
     def _judge(self, name: str, begun: float, faulty: tuple[float, float]) -> None:
-        ended, service = load(self._cluster.checks.state.state.finished[name]), self._cluster.service
+        ended, service = decode_summary(self._cluster.checks.state.state.finished[name]), self._cluster.service
         broke = ended.explanation.category is ReasonCategory.STEADY_STATE
         self.judged += ended.verdict is Verdict.PASSED or broke
         sick = service.longest(*faulty, well=False)

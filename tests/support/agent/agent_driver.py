@@ -10,7 +10,7 @@ from typing import Any
 
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.clock import SystemClock
 from raftchaos.core.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
 from raftchaos.core.log_clock import LogClock
@@ -25,10 +25,10 @@ from raftchaos.faults.executor import FaultExecutor
 from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
-PATIENCE = 20.0
+TIMEOUT_SECONDS = 20.0
 
 
 class ShiftedClock(SystemClock):
@@ -44,7 +44,7 @@ class ShiftedClock(SystemClock):
         return super().wall() + self.shift
 
 
-class GivenLease:
+class FakeLease:
     """A lease that the test grants directly."""
 
     def __init__(self, clock: ShiftedClock) -> None:
@@ -52,7 +52,7 @@ class GivenLease:
         self.end = 0.0
         self.epoch = 0
 
-    def running(self, now: float) -> bool:
+    def is_valid(self, now: float) -> bool:
         return now < self.end
 
     def begin(self, seconds: float = 3600.0) -> None:
@@ -60,12 +60,12 @@ class GivenLease:
         self.epoch += 1
 
 
-class KnowingReaper:
+class FakeReaper:
     """A reaper that is always running and always knows when the lease ends."""
 
     running = True
 
-    def __init__(self, lease: GivenLease) -> None:
+    def __init__(self, lease: FakeLease) -> None:
         self._lease = lease
 
     @property
@@ -73,7 +73,7 @@ class KnowingReaper:
         return self._lease.end
 
 
-class StubbornProxy(InMemoryProxy):
+class UnresponsiveDataPlane(FakeDataPlane):
     """A fake data plane that is unavailable while `answers` is false."""
 
     def __init__(self, clock: ShiftedClock) -> None:
@@ -105,7 +105,7 @@ class FailureMeter(Meter):
         self.failures += 1
 
 
-class NoSocket:
+class FakeSocket:
     """A placeholder for a listening socket, which the fake data plane never uses."""
 
     def fileno(self) -> int:
@@ -115,10 +115,10 @@ class NoSocket:
         return
 
 
-class NodeWorld:
+class NodeDriver:
     """A node, consisting of a replica, its local halts, an executor and an agent."""
 
-    def __init__(self, cluster: Cluster, name: str, folder: Path, incarnation: int) -> None:
+    def __init__(self, cluster: AgentCluster, name: str, folder: Path, incarnation: int) -> None:
         self.name = name
         self.folder = folder
         self.incarnation = incarnation
@@ -126,9 +126,9 @@ class NodeWorld:
         self.clock = cluster.clock
         self.machine = ReplicatedState()
         self.replica = InMemoryReplica(name, self.machine, cluster.network)
-        self.lease = GivenLease(self.clock)
-        self.proxy = StubbornProxy(self.clock)
-        peer = ThisPeer(
+        self.lease = FakeLease(self.clock)
+        self.proxy = UnresponsiveDataPlane(self.clock)
+        peer = PeerContext(
             name,
             incarnation,
             f"dir-{name}",
@@ -136,13 +136,13 @@ class NodeWorld:
             machine=self.machine,
             clock=LogClock(self.clock, self.machine),
         )
-        self.mailbox = peer.mailbox
+        self.mailbox = peer.bus
         self.halts = LocalHalts(folder, peer)
         self.meter = FailureMeter()
         host = Host(proxy=self.proxy, data_dir=folder, meter=self.meter)
         faults = {name: build_fault(host, name) for name in ("http_error", "latency", "reset_peer")}
         self.executor = FaultExecutor(
-            host, node=name, clock=self.clock, reaper=KnowingReaper(self.lease), proxies=lambda: ["web"], faults=faults
+            host, node=name, clock=self.clock, reaper=FakeReaper(self.lease), proxies=lambda: ["web"], faults=faults
         )
         self.agent = Agent(peer, lease=self.lease, executor=self.executor, halts=self.halts)
         self.tasks: list[asyncio.Task[None]] = []
@@ -152,7 +152,7 @@ class NodeWorld:
         return self.machine.state
 
     async def start(self) -> None:
-        await self.proxy.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), NoSocket())
+        await self.proxy.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), FakeSocket())
         self.tasks = [asyncio.create_task(self.agent.run()), asyncio.create_task(self.halts.run())]
 
     async def kill(self) -> None:
@@ -175,19 +175,19 @@ class NodeWorld:
         self.agent.on_lapsed(self.lease.epoch)
 
 
-class Cluster:
+class AgentCluster:
     """A cluster of nodes in which the test acts as the leader."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.clock = ShiftedClock()
         self.network = InMemoryNetwork(self.clock)
-        self.nodes: dict[str, NodeWorld] = {}
+        self.nodes: dict[str, NodeDriver] = {}
         self._ids = itertools.count(1)
 
-    async def add(self, name: str, incarnation: int = 1, *, register: bool = True) -> NodeWorld:
+    async def add(self, name: str, incarnation: int = 1, *, register: bool = True) -> NodeDriver:
         """Start a node. If `register` is true, also register it and grant it a lease."""
-        node = self.nodes[name] = NodeWorld(self, name, self.folder / name, incarnation)
+        node = self.nodes[name] = NodeDriver(self, name, self.folder / name, incarnation)
         await node.start()
         if len(self.nodes) == 1:
             await self.say(LeaderStarted(1, name))
@@ -236,6 +236,6 @@ class Cluster:
             await node.kill()
 
 
-def status_is(node: NodeWorld, run: RunId, *statuses: RunStatus) -> Callable[[], bool]:
+def status_is(node: NodeDriver, run: RunId, *statuses: RunStatus) -> Callable[[], bool]:
     """Return a condition that holds when the node sees the run in one of the given statuses."""
     return lambda: run in node.state.runs and node.state.runs[run].status in statuses

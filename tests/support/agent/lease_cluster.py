@@ -7,11 +7,11 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.agent.leader import Leader, Planner
-from raftchaos.agent.lease_keeper import LeaseKeeper
+from raftchaos.agent.lease_keeper import LeaseRenewer
 from raftchaos.agent.registration import Registration
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import Command, RegisterNode, decode
-from raftchaos.core.interfaces import Outcome
+from raftchaos.core.interfaces import ProposalResult
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.state import ClusterState
@@ -20,7 +20,7 @@ from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.virtual_time import VirtualClock
 
 
-class Replica(InMemoryReplica):
+class FaultyReplica(InMemoryReplica):
     """An in-memory replica that can stop applying entries, lose responses and fail to confirm leadership."""
 
     def __init__(self, name: str, machine: ReplicatedState, network: InMemoryNetwork) -> None:
@@ -44,7 +44,9 @@ class Replica(InMemoryReplica):
         if self.applying:
             super()._apply()
 
-    async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
+    async def propose(
+        self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
+    ) -> ProposalResult:
         self.proposals.append(request_id)
         outcome = await super().propose(request_id, command, timeout=timeout)
         if self.lose_answers:
@@ -66,16 +68,16 @@ class Replica(InMemoryReplica):
         return super().send(peer, message)
 
 
-class Cluster(InMemoryNetwork):
+class LeaseCluster(InMemoryNetwork):
     """The replicas of all peers. There is no leader before the first call of `elect`."""
 
     def __init__(self, *names: str) -> None:
         super().__init__(VirtualClock(0))
         self.names = names
-        self.logs: dict[str, Replica] = {}
+        self.logs: dict[str, FaultyReplica] = {}
         self.separate()
         for name in names:
-            self.logs[name] = Replica(name, ReplicatedState(), self)
+            self.logs[name] = FaultyReplica(name, ReplicatedState(), self)
         self.separate()
         self.term = 0  # The in-memory network elected a leader as soon as the first replica was added.
 
@@ -99,15 +101,15 @@ class Cluster(InMemoryNetwork):
         return [command for command in reversed(commands_by_request.values()) if isinstance(command, kind)]
 
 
-def this_peer(log: Replica, incarnation: int = 1, clock: VirtualClock | None = None) -> ThisPeer:
+def peer_context(log: FaultyReplica, incarnation: int = 1, clock: VirtualClock | None = None) -> PeerContext:
     log_clock = LogClock(clock or VirtualClock(), log.machine)
-    return ThisPeer(log.name, incarnation, f"dir-{log.name}", log=log, machine=log.machine, clock=log_clock)
+    return PeerContext(log.name, incarnation, f"dir-{log.name}", log=log, machine=log.machine, clock=log_clock)
 
 
-class Peer:
+class LeasePeer:
     """The lease keeper, the leader role and the registration of one peer."""
 
-    def __init__(self, cluster: Cluster, name: str, plan: Planner = lambda _state, _now_ms, _health: []) -> None:
+    def __init__(self, cluster: LeaseCluster, name: str, plan: Planner = lambda _state, _now_ms, _health: []) -> None:
         self.name = name
         self.log = cluster.logs[name]
         self.clock = VirtualClock(1000.0 + 100 * len(name))
@@ -116,10 +118,10 @@ class Peer:
         self.proxies = ["payments", "web"]
         self.directory = f"dir-{name}"
         self.told: list[tuple[str, int]] = []
-        self.this = this_peer(self.log, clock=self.clock)
-        self.mailbox = self.this.mailbox
+        self.this = peer_context(self.log, clock=self.clock)
+        self.mailbox = self.this.bus
         self.request_ids = self.this.request_ids
-        self.keeper = LeaseKeeper(self.this, health=lambda: self.unwell)
+        self.keeper = LeaseRenewer(self.this, health=lambda: self.unwell)
         self.leader = Leader(self.this, plan)
         self.registration = Registration(self.this, describe=self.describe, clean=lambda: self.clean)
         self.keeper.add_listener(self)

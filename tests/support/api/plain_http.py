@@ -12,12 +12,12 @@ from raftchaos.client import Client, Credentials
 API = "/api/v1"
 
 
-def plain(peers: list[str], *, timeout: float = 10.0) -> Client:
+def insecure_client(peers: list[str], *, timeout: float = 10.0) -> Client:
     """Return a client for peers that run with --insecure."""
     return Client(peers, timeout=timeout, credentials=Credentials(insecure=True))
 
 
-async def problem(response: aiohttp.ClientResponse, status: int, code: str) -> dict[str, Any]:
+async def assert_problem(response: aiohttp.ClientResponse, status: int, code: str) -> dict[str, Any]:
     """Assert that a response is a problem document with the given status and code, and return its body."""
     assert response.status == status
     assert response.content_type == "application/problem+json"

@@ -13,28 +13,28 @@ from typing import Any
 import aiohttp
 
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import Door
+from raftchaos.api.callers import ListenerPolicy
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
 from raftchaos.http_client import http_session
-from raftchaos.identity.certificates import Authority
-from raftchaos.identity.tls import Contexts, client_context
+from raftchaos.identity.certificates import CertificateAuthority
+from raftchaos.identity.tls import PeerTlsContexts, client_context
 from raftchaos.identity.tokens import new_api_token
 from tests.support.fakes.fake_peer import FakePeer, SharedLog
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
-DOOR = Door(hosts=frozenset({"peer.example"}), metrics_allow=("192.0.2.0/24",))
+ACCESS_POLICY = ListenerPolicy(hosts=frozenset({"peer.example"}), metrics_allow=("192.0.2.0/24",))
 
 
 @dataclass
-class Secured:
+class SecuredPeer:
     """A peer that serves its API over TLS and over a Unix socket."""
 
     peer: FakePeer
     server: ApiServer
     address: str
     socket: Path
-    authority: Authority
+    authority: CertificateAuthority
     authorities: bytes
     folder: Path
 
@@ -59,21 +59,21 @@ class Secured:
             return response.status, json.loads(data) if data and "json" in response.content_type else {}
 
 
-def bearer(token: str) -> dict[str, str]:
+def bearer_header(token: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {token}"}
 
 
 @asynccontextmanager
-async def secured_peer(tmp_path: Path) -> AsyncIterator[Secured]:
+async def secured_peer(tmp_path: Path) -> AsyncIterator[SecuredPeer]:
     log = SharedLog()
     log.now_ms = int(time.time() * 1000)
     peer = FakePeer(log, log.nodes[0])
-    authority = Authority.create(CLUSTER)
+    authority = CertificateAuthority.create(CLUSTER)
     authorities, chain = peer_files(tmp_path / "server", authority, peer.name)
     server = ApiServer(peer, SystemClock())
-    address = await server.start("127.0.0.1", 0, DOOR, Contexts(authorities, chain).api)
+    address = await server.start("127.0.0.1", 0, ACCESS_POLICY, PeerTlsContexts(authorities, chain).api)
     socket = tmp_path / "api.sock"
-    await server.start_local(socket, Door(local=True))
-    yield Secured(peer, server, address, socket, authority, authorities, tmp_path)
+    await server.start_local(socket, ListenerPolicy(local=True))
+    yield SecuredPeer(peer, server, address, socket, authority, authorities, tmp_path)
     peer.feed.close()
     await server.stop()

@@ -12,25 +12,25 @@ from typing import Any
 from raftchaos.clock import SystemClock
 from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core.interfaces import Entry, ReplicatedLog
+from raftchaos.core.interfaces import CommittedEntry, ReplicatedLog
 from raftchaos.errors import Conflict
 from raftchaos.subprocesses.launch import free_port
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.waiting import until
 
-QUICK = Timeouts(election_min=0.15, election_max=0.3, heartbeat=0.03)
+SHORT_TIMEOUTS = Timeouts(election_min=0.15, election_max=0.3, heartbeat=0.03)
 
 
-class Machine:
+class RecordingStateMachine:
     """A state machine that records every command, once per request ID."""
 
     def __init__(self) -> None:
         self.commands: list[str] = []
         self.results: dict[str, int] = {}
-        self.entries: list[Entry] = []
+        self.entries: list[CommittedEntry] = []
         self.restores = 0
 
-    def apply(self, entry: Entry) -> object:
+    def apply(self, entry: CommittedEntry) -> object:
         self.entries.append(entry)
         if entry.request_id not in self.results:
             self.commands.append(entry.command.decode())
@@ -48,12 +48,12 @@ class Machine:
 class RealCluster:
     """Real replicas on the loopback interface, each with its own data directory."""
 
-    def __init__(self, root: Path, timeouts: Timeouts = QUICK, **options: Any) -> None:
+    def __init__(self, root: Path, timeouts: Timeouts = SHORT_TIMEOUTS, **options: Any) -> None:
         self.root = root
         self.timeouts = timeouts
         self.options = options
         self.replicas: dict[str, Replica] = {}
-        self.machines: dict[str, Machine] = {}
+        self.machines: dict[str, RecordingStateMachine] = {}
         self.addresses: dict[str, str] = {}
         self.incarnations: dict[str, int] = {}
 
@@ -74,19 +74,19 @@ class RealCluster:
 
     async def found(self, name: str) -> Replica:
         """Start the first replica of a new cluster."""
-        machine = self.machines[name] = Machine()
+        machine = self.machines[name] = RecordingStateMachine()
         replica = Replica.create(self.config(name), machine, clock=SystemClock(), rng=random.Random(name))
         return await self._start(name, replica)
 
     async def expect(self, name: str, members: dict[str, str]) -> Replica:
         """Start a replica that waits to be added to the cluster of `members`."""
-        machine = self.machines[name] = Machine()
+        machine = self.machines[name] = RecordingStateMachine()
         return await self._start(
             name, Replica.join(self.config(name), machine, members=members, rng=random.Random(name))
         )
 
     async def restart(self, name: str) -> Replica:
-        machine = self.machines[name] = Machine()
+        machine = self.machines[name] = RecordingStateMachine()
         return await self._start(name, Replica.open(self.config(name), machine, rng=random.Random(name)))
 
     async def _start(self, name: str, replica: Replica) -> Replica:
@@ -159,21 +159,21 @@ async def write(cluster: RealCluster, count: int, prefix: str = "w", size: int =
         await asyncio.gather(*(leader.propose(f"{prefix}:{i}", b"x" * size + b"%d" % i) for i in batch))
 
 
-class TwinCluster:
+class InMemoryCluster:
     """The counterpart of `RealCluster` with in-memory replicas."""
 
     def __init__(self) -> None:
         self.network = InMemoryNetwork()
         self.replicas: dict[str, ReplicatedLog] = {}
-        self.machines: dict[str, Machine] = {}
+        self.machines: dict[str, RecordingStateMachine] = {}
 
     async def grow(self, *names: str) -> None:
         for name in names:
-            self.machines[name] = Machine()
+            self.machines[name] = RecordingStateMachine()
             self.replicas[name] = InMemoryReplica(name, self.machines[name], self.network)
 
     async def grow_without_vote(self, name: str) -> ReplicatedLog:
-        self.machines[name] = Machine()
+        self.machines[name] = RecordingStateMachine()
         self.replicas[name] = InMemoryReplica(name, self.machines[name], self.network, voter=False)
         return self.replicas[name]
 

@@ -32,7 +32,7 @@ from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.transport.messages import validate
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 
 
 def command_entry(request_id: str, index: int, term: int) -> LogEntry:
@@ -201,7 +201,7 @@ class VirtualPeer:
     def wake(self) -> None:
         self.awake = True
 
-    def apply(self, entry: Entry) -> None:
+    def apply(self, entry: CommittedEntry) -> None:
         self.applied.append(entry.request_id)
         assert self.cluster.applied.setdefault(entry.index, entry) == entry, f"{self.name} applied another {entry}"
 
@@ -242,7 +242,7 @@ class VirtualCluster:
         self.last_initial_index = len(entries)
         self.disks = {name: Disk(list(entries)) for name in voters + observers}
         self.peers: dict[str, VirtualPeer] = {}
-        self.applied: dict[int, Entry] = {}
+        self.applied: dict[int, CommittedEntry] = {}
         self.leaders: dict[int, str] = {}
         self.traffic: list[tuple[str, str, Message]] | None = None
         """If set, every message between running peers is recorded here."""

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.errors import all_errors
+from raftchaos.errors import error_classes_by_code
 from raftchaos.model.runs import RunStatus
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 
-def refused(result: dict[str, Any], code: str, *words: str) -> dict[str, Any]:
+def assert_refused(result: dict[str, Any], code: str, *words: str) -> dict[str, Any]:
     """Assert that a command was refused with a known error code and a message that contains `words`."""
     assert not result["ok"], result
     assert result["code"] == code, result
-    assert code == "stale-term" or code in all_errors()
+    assert code == "stale-term" or code in error_classes_by_code()
     for word in words:
         assert word in result["error"], result
     return result
 
 
-def active_run(world: World, task: str = "t", **changes: Any) -> str:
+def active_run(world: StateMachineDriver, task: str = "t", **changes: Any) -> str:
     """Submit a task with one long step, wait until it is active, and return the ID of its first run."""
     world.accept(task, orchestration("parallel", step("one", 100), **changes))
     world.pass_time(1)
@@ -28,5 +28,5 @@ def active_run(world: World, task: str = "t", **changes: Any) -> str:
     return str(first_run.id)
 
 
-def new_node() -> dict[str, Any]:
+def new_node_fields() -> dict[str, Any]:
     return {"name": "n9", "incarnation": 1, "directory": "d", "raft_address": "a:1", "api_address": "a:2"}

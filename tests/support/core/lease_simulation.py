@@ -15,7 +15,7 @@ import random
 from collections.abc import Callable
 
 from raftchaos import limits
-from raftchaos.core.applying.apply import Context
+from raftchaos.core.applying.apply import EntryContext
 from raftchaos.core.applying.apply import apply as core_apply
 from raftchaos.core.commands import Command, LeaderStarted, NodeFailed, RegisterNode
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, WaitingPing
@@ -24,24 +24,24 @@ from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import NodeStatus
 
 NODE = "n1"
-LATE = 0.05  # A check may be late by this much.
+TOLERANCE_SECONDS = 0.05  # A check may be late by this much.
 
 
-class Broken(AssertionError):
+class LeaseInvariantError(AssertionError):
     """A schedule violated an invariant of the lease."""
 
 
 def apply(state: ClusterState, command: Command, index: int) -> ClusterState:
     """Return the state after applying one command."""
-    return core_apply(state, command, Context(index, 0, state.term)).state
+    return core_apply(state, command, EntryContext(index, 0, state.term)).state
 
 
-def failed(state: ClusterState) -> bool:
+def is_node_failed(state: ClusterState) -> bool:
     """Return whether the node is recorded as failed."""
     return NODE in state.nodes and state.nodes[NODE].status is NodeStatus.FAILED
 
 
-class Machine:
+class SimulatedMachine:
     """A machine that has its own clock, can be frozen, and has applied a prefix of the log."""
 
     def __init__(self, rng: random.Random) -> None:
@@ -53,7 +53,7 @@ class Machine:
         self.slow = 0.0
 
 
-class LeadingPeer(Machine):
+class LeadingPeer(SimulatedMachine):
     """A peer that can be the leader. It notices only later that it was deposed."""
 
     def __init__(self, rng: random.Random) -> None:
@@ -63,7 +63,7 @@ class LeadingPeer(Machine):
         self.proposed: set[Command] = set()
 
 
-class World:
+class LeaseSimulation:
     """A simulated cluster.
 
     Tests can pass a defective `leases_class` or `node_lease_class` to verify that the defect is detected.
@@ -86,7 +86,7 @@ class World:
         self.term = 0
         # A leader has appended these, but they are not committed.
         self.pending: list[tuple[int, Command]] = []
-        self.node = Machine(self.rng)
+        self.node = SimulatedMachine(self.rng)
         self.peers = [LeadingPeer(self.rng), LeadingPeer(self.rng)]
         self.leader = self.peers[0]
         self.loss = 0.0
@@ -106,7 +106,7 @@ class World:
         self.count += 1
         heapq.heappush(self.events, (self.now + delay, self.count, action))
 
-    def on(self, machine: Machine, delay: float, action: Callable[[], None]) -> None:
+    def on(self, machine: SimulatedMachine, delay: float, action: Callable[[], None]) -> None:
         """Run an action after `delay` seconds, or later if the machine is frozen at that time."""
 
         def run() -> None:
@@ -117,16 +117,16 @@ class World:
 
         self.after(delay, run)
 
-    def run(self, until: float) -> None:
+    def execute(self, until: float) -> None:
         while self.events and self.events[0][0] <= until:
             self.now, _, action = heapq.heappop(self.events)
             action()
         self.now = until
 
-    def clock(self, machine: Machine) -> float:
+    def clock(self, machine: SimulatedMachine) -> float:
         return machine.offset + machine.rate * self.now
 
-    def send(self, machine: Machine, action: Callable[[], None]) -> None:
+    def send(self, machine: SimulatedMachine, action: Callable[[], None]) -> None:
         if self.rng.random() >= self.loss:
             self.on(machine, self.rng.uniform(0.001, self.delay), action)
 
@@ -175,13 +175,13 @@ class World:
         self.log.append(command)
         previous_state = self.truth
         self.truth = apply(self.truth, command, len(self.log))
-        if isinstance(command, NodeFailed) and failed(self.truth) and not failed(previous_state):
+        if isinstance(command, NodeFailed) and is_node_failed(self.truth) and not is_node_failed(previous_state):
             self.failures += 1
             self.check_failure(command)
         for machine in (self.node, *self.peers):
             self.on(machine, self.rng.uniform(0, machine.slow or 0.01), lambda machine=machine: self.catch_up(machine))
 
-    def catch_up(self, machine: Machine) -> None:
+    def catch_up(self, machine: SimulatedMachine) -> None:
         goal = self.rng.randint(machine.applied, len(self.log))
         while machine.applied < goal:
             machine.applied += 1
@@ -227,13 +227,13 @@ class World:
             self.renewals += 1
             record = self.truth.nodes.get(NODE)
             if record is None or record.incarnation != self.incarnation or record.status is NodeStatus.FAILED:
-                raise Broken(f"{self.now:.2f}: the lease was renewed while the node counts as {record}")
+                raise LeaseInvariantError(f"{self.now:.2f}: the lease was renewed while the node counts as {record}")
 
     def check_failure(self, command: NodeFailed) -> None:
         now = self.clock(self.node)
-        reverted_by = self.lease.end + limits.REVERT
-        if command.incarnation == self.incarnation and self.lease.epoch and now < reverted_by - LATE:
-            raise Broken(
+        reverted_by = self.lease.end + limits.REVERT_BUDGET
+        if command.incarnation == self.incarnation and self.lease.epoch and now < reverted_by - TOLERANCE_SECONDS:
+            raise LeaseInvariantError(
                 f"{self.now:.2f}: NodeFailed {reverted_by - now:.2f} s before the end of the lease and its reversion"
             )
 
@@ -244,11 +244,11 @@ class World:
             peer.leases.on_ping(self.clock(peer), ping, peer.state.nodes.get(NODE))
 
     def tick_leader(self, peer: LeadingPeer) -> None:
-        self.on(peer, limits.LEADER_TICK, lambda: self.tick_leader(peer))
+        self.on(peer, limits.LEADER_TICK_INTERVAL, lambda: self.tick_leader(peer))
         if peer.leases is None or peer.state.term != peer.term:
             return
         peer.proposed = {command for command in peer.proposed if isinstance(command, LeaderStarted)}
-        for command in peer.leases.due(self.clock(peer), peer.state):
+        for command in peer.leases.due_commands(self.clock(peer), peer.state):
             if not any(pending == command for _, pending in self.pending):
                 self.propose(peer, command)
         pings = peer.leases.take_waiting()
@@ -266,7 +266,7 @@ class World:
         def answer() -> None:
             if peer.leases is not leases:
                 return
-            for ping in leases.answered(pings, peer.state):
+            for ping in leases.filter_answerable(pings, peer.state):
                 self.send(self.node, lambda ping=ping: self.on_pong(ping.incarnation, ping.seq, commit_index))
 
         self.on(peer, self.rng.uniform(0.001, self.delay), answer)
@@ -312,18 +312,18 @@ class World:
             machine.frozen_until = min(machine.frozen_until, self.now)
 
 
-def troubled(seed: int, **classes: type) -> World:
+def run_random_schedule(seed: int, **classes: type) -> LeaseSimulation:
     """Simulate random failures followed by a calm period, after which the node must be active with a lease."""
-    simulation = World(seed, **classes)
-    simulation.run(2.0)
+    simulation = LeaseSimulation(seed, **classes)
+    simulation.execute(2.0)
     simulation.trouble(40.0)
-    simulation.run(40.0)
+    simulation.execute(40.0)
     simulation.heal()
     simulation.elect()
-    simulation.run(75.0)
+    simulation.execute(75.0)
     record = simulation.truth.nodes[NODE]
     if record.status is not NodeStatus.ACTIVE or record.incarnation != simulation.incarnation:
-        raise Broken(f"the node never came back: {record}")
-    if not simulation.lease.running(simulation.clock(simulation.node)):
-        raise Broken("the node never had a lease again")
+        raise LeaseInvariantError(f"the node never came back: {record}")
+    if not simulation.lease.is_valid(simulation.clock(simulation.node)):
+        raise LeaseInvariantError("the node never had a lease again")
     return simulation

@@ -10,22 +10,22 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftchaos.core import commands as c
-from raftchaos.core.asking import askers
+from raftchaos.core.asking import assigned_nodes
 from raftchaos.core.callers import Caller
-from raftchaos.core.history import FinishedTask, load
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.history import FinishedTask, decode_summary
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.invariants import check
 from raftchaos.core.judging.readings import (
     AssertionSource,
     ClientTrafficSource,
+    ProbeSample,
     ProbeSource,
-    Reading,
-    ReadingSource,
-    Sent,
+    SampleSource,
+    TaskSample,
 )
-from raftchaos.core.judging.steady_state import SteadyStates
+from raftchaos.core.judging.steady_state import SteadyStateEvaluator
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.cells import Waiting
+from raftchaos.core.measures.cells import PendingRequests
 from raftchaos.core.planning.planner import plan
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.resolved import (
@@ -41,11 +41,11 @@ from raftchaos.model.statuses import CoordinationMode
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000
-GOOD = (1, 0)
-BAD = (1, 1)
-UNKNOWN = (0, 0)
+PROBE_PASSED = (1, 0)
+PROBE_FAILED = (1, 1)
+PROBE_UNAVAILABLE = (0, 0)
 """Each of these three constants is the (attempts, failures) pair of one probe sample."""
-CAN = ["latency", "http_error", "reset_peer"]
+CAPABILITIES = ["latency", "http_error", "reset_peer"]
 
 
 def step(name: str, seconds: float = 10.0, **changes: Any) -> ResolvedStep:
@@ -74,7 +74,7 @@ def orchestration(mode: str = "parallel", *steps: ResolvedStep, **changes: Any) 
 
 
 @dataclass
-class SimNode:
+class SimulatedNode:
     """The local state and the behavior of a simulated node."""
 
     incarnation: int = 1
@@ -95,18 +95,18 @@ class SimNode:
     """The time, in milliseconds, at which the node last asked to start each run."""
 
 
-class World:
+class StateMachineDriver:
     """A state machine with a log, a clock, a leader and simulated nodes."""
 
     def __init__(self, nodes: int = 3, *, proxies: tuple[str, ...] = ("web",), check_all: bool = True) -> None:
         self.machine = ReplicatedState()
-        self.log: list[Entry] = []
+        self.log: list[CommittedEntry] = []
         self.now_ms = START_MS
         self.term = 1
         self.check_all = check_all
-        self.nodes: dict[str, SimNode] = {}
+        self.nodes: dict[str, SimulatedNode] = {}
         self.lines: list[str] = []
-        self.services = SteadyStates()
+        self.services = SteadyStateEvaluator()
         self.answers: dict[str, tuple[int, int]] = {}
         """The result of each probe, by name. The default is `PROBE_PASSED`."""
         self.arriving: dict[str, tuple[int, int]] = {}
@@ -125,7 +125,7 @@ class World:
     def do(self, command: c.Command, request_id: str = "", by: str = "", way: str = "socket") -> dict[str, Any]:
         """Apply a command, check the invariants, and return the result. `by` is the name of the caller."""
         caller = Caller(by, "operator", "", way) if by else None
-        entry = Entry(len(self.log) + 1, self.term, request_id, self.now_ms, c.encode(command, caller))
+        entry = CommittedEntry(len(self.log) + 1, self.term, request_id, self.now_ms, c.encode(command, caller))
         self.log.append(entry)
         result = self.machine.apply(entry)
         assert not self.machine.defects, list(self.machine.defects)
@@ -141,19 +141,19 @@ class World:
 
     def add_node(self, name: str, proxies: tuple[str, ...] = ("web",), **labels: str) -> None:
         """Register a node for the first time."""
-        self.nodes[name] = SimNode()
+        self.nodes[name] = SimulatedNode()
         self.must(self.registration(name, proxies=list(proxies), labels=labels))
 
     def registration(self, name: str, **changes: Any) -> c.RegisterNode:
         """Return the command that a node sends when it starts."""
-        node = self.nodes.get(name, SimNode())
+        node = self.nodes.get(name, SimulatedNode())
         values: dict[str, Any] = {
             "name": name,
             "incarnation": node.incarnation,
             "directory": f"dir-{name}",
             "raft_address": f"{name}:7481",
             "api_address": f"{name}:7480",
-            "capabilities": CAN,
+            "capabilities": CAPABILITIES,
             "proxies": ["web"],
         }
         return c.RegisterNode(**{**values, **changes})
@@ -200,13 +200,13 @@ class World:
 
     def result(self, task: str) -> FinishedTask:
         """Return the summary of a finished task."""
-        return load(self.state.finished[task])
+        return decode_summary(self.state.finished[task])
 
     # ---- time
 
     def plan(self) -> int:
         """Run the planner once, assert that its commands are accepted, and return their number."""
-        self.services.look(self.now_ms, self.state)
+        self.services.update(self.now_ms, self.state)
         planned_commands = plan(self.state, self.now_ms, self.services)
         assert planned_commands == plan(self.state, self.now_ms, self.services)
         for command in planned_commands:
@@ -217,32 +217,42 @@ class World:
         """Send the leader one sample of each probe and assertion from the responsible nodes."""
         for task_id, task in self.state.tasks.items():
             for index, probe in enumerate(task.orchestration.steady_state):
-                for name in askers(probe.asked_by, task, self.state.nodes):
+                for name in assigned_nodes(probe.asked_by, task, self.state.nodes):
                     if self.nodes[name].up:
-                        counts = self.answers.get(probe.name, GOOD)
-                        sample = Reading(self.now_ms, (counts,), {BAD: STATUS_503, UNKNOWN: RESOLVER_DOWN}.get(counts))
-                        self.services.hear(self.now_ms, self.state, name, [Sent(task_id, ProbeSource(index), sample)])
+                        counts = self.answers.get(probe.name, PROBE_PASSED)
+                        sample = ProbeSample(
+                            self.now_ms,
+                            (counts,),
+                            {PROBE_FAILED: STATUS_503, PROBE_UNAVAILABLE: RESOLVER_DOWN}.get(counts),
+                        )
+                        self.services.on_samples(
+                            self.now_ms, self.state, name, [TaskSample(task_id, ProbeSource(index), sample)]
+                        )
             for index, assertion in enumerate(task.orchestration.assertions):
                 if assertion.of in self.arriving and not self.now_ms % 1000:
-                    sample = Reading(self.now_ms - 1000, (self.arriving[assertion.of],))
-                    self.services.hear(self.now_ms, self.state, "n1", [Sent(task_id, AssertionSource(index), sample)])
+                    sample = ProbeSample(self.now_ms - 1000, (self.arriving[assertion.of],))
+                    self.services.on_samples(
+                        self.now_ms, self.state, "n1", [TaskSample(task_id, AssertionSource(index), sample)]
+                    )
 
     def tell(
         self,
         task: str,
-        source: ReadingSource,
+        source: SampleSource,
         requests: int,
         failed: int,
         *,
         node: str = "n1",
         at_ms: int = 0,
         kept: int = 0,
-        waiting: Waiting | None = None,
-    ) -> Sent:
+        waiting: PendingRequests | None = None,
+    ) -> TaskSample:
         """Send the leader one second of traffic from a node. If `at_ms` is 0, the current time is used."""
         counts = ((requests, failed), (kept, 0)) if source == ClientTrafficSource() else ((requests, failed),)
-        sample = Sent(task, source, Reading(at_ms or self.now_ms, counts, waiting=waiting or Waiting()))
-        self.services.hear(self.now_ms, self.state, node, [sample])
+        sample = TaskSample(
+            task, source, ProbeSample(at_ms or self.now_ms, counts, waiting=waiting or PendingRequests())
+        )
+        self.services.on_samples(self.now_ms, self.state, node, [sample])
         return sample
 
     def settle(self) -> None:

@@ -14,7 +14,7 @@ from typing import Any, Final
 import promql_parser
 
 from grafana.source.layout import DASHBOARDS
-from tests.support.dashboards.promql import calls_of, expanded, parsed, selectors
+from tests.support.dashboards.promql import calls_of, expand_variables, parse_expression, selectors
 
 Document = dict[str, Any]
 Rule = Callable[[Document], Iterator[str]]
@@ -59,7 +59,7 @@ def expressions(document: Document) -> Iterator[tuple[str, str]]:
         yield title, target["expr"]
     for annotation in document["annotations"]["list"]:
         yield f"annotation {annotation['name']}", annotation["expr"]
-    for variable in _queried(document):
+    for variable in _query_variables(document):
         yield f"variable {variable['name']}", variable_selector(variable)
 
 
@@ -81,25 +81,27 @@ def template_datasource(document: Document) -> Iterator[str]:
 
 def template_job(document: Document) -> Iterator[str]:
     """Require a variable that selects the jobs."""
-    yield from _template(document, "job")
+    yield from _check_template_variable(document, "job")
 
 
 def template_instance(document: Document) -> Iterator[str]:
     """Require a variable that selects the peers."""
-    yield from _template(document, "instance")
+    yield from _check_template_variable(document, "instance")
 
 
 def template_label_promql(document: Document) -> Iterator[str]:
     """Require the query of each variable to be a valid selector."""
-    for variable in _queried(document):
-        if not isinstance(parsed(variable_selector(variable)), promql_parser.VectorSelector):
+    for variable in _query_variables(document):
+        if not isinstance(parse_expression(variable_selector(variable)), promql_parser.VectorSelector):
             yield f"variable {variable['name']} asks for no series"
 
 
 def template_on_time_change_reload(document: Document) -> Iterator[str]:
     """Require variables to be reloaded when the time range changes."""
     yield from (
-        f"variable {variable['name']} is not reloaded" for variable in _queried(document) if variable["refresh"] != 2
+        f"variable {variable['name']} is not reloaded"
+        for variable in _query_variables(document)
+        if variable["refresh"] != 2
     )
 
 
@@ -135,9 +137,9 @@ def target_promql(document: Document) -> Iterator[str]:
     """Require every expression to be valid PromQL."""
     for title, text in expressions(document):
         try:
-            parsed(text)
+            parse_expression(text)
         except ValueError as error:
-            yield f"{title}: {error} in {expanded(text)}"
+            yield f"{title}: {error} in {expand_variables(text)}"
 
 
 def target_rate_interval(document: Document) -> Iterator[str]:
@@ -150,12 +152,12 @@ def target_rate_interval(document: Document) -> Iterator[str]:
 
 def target_job(document: Document) -> Iterator[str]:
     """Require every selector to be filtered by the `job` variable."""
-    yield from _unfiltered(document, "job")
+    yield from _check_label_filter(document, "job")
 
 
 def target_instance(document: Document) -> Iterator[str]:
     """Require every selector to be filtered by the `instance` variable, except in variable queries."""
-    yield from _unfiltered(document, "instance")
+    yield from _check_label_filter(document, "instance")
 
 
 def target_counter_agg(document: Document) -> Iterator[str]:
@@ -299,12 +301,12 @@ RULES: Final[tuple[Rule, ...]] = (
 )
 
 
-def _queried(document: Document) -> list[Document]:
+def _query_variables(document: Document) -> list[Document]:
     return [variable for variable in document["templating"]["list"] if variable["type"] == "query"]
 
 
-def _template(document: Document, name: str) -> Iterator[str]:
-    variables = [variable for variable in _queried(document) if variable["name"] == name]
+def _check_template_variable(document: Document, name: str) -> Iterator[str]:
+    variables = [variable for variable in _query_variables(document) if variable["name"] == name]
     expected = {"label": name.title(), "multi": True, "includeAll": True, "allValue": ALL_VALUES}
     if len(variables) != 1:
         yield f"there is no variable {name} that is a query"
@@ -314,7 +316,7 @@ def _template(document: Document, name: str) -> Iterator[str]:
         yield f"the variable {name} is not {expected}"
 
 
-def _unfiltered(document: Document, label: str) -> Iterator[str]:
+def _check_label_filter(document: Document, label: str) -> Iterator[str]:
     for title, text in expressions(document):
         if title in (f"variable {label}", "variable job"):
             continue

@@ -11,20 +11,20 @@ VARIABLES: Mapping[str, str] = {"$__rate_interval": "7m", "$__range": "1h", "$__
 """The durations that replace Grafana's time variables before an expression is parsed."""
 
 
-def expanded(text: str, values: Mapping[str, str] = VARIABLES) -> str:
+def expand_variables(text: str, values: Mapping[str, str] = VARIABLES) -> str:
     """Replace the time variables in an expression. Variables in matchers are valid strings and remain."""
     for name, value in values.items():
         text = text.replace(name, value)
     return text
 
 
-def parsed(text: str) -> Any:
+def parse_expression(text: str) -> Any:
     """Return the syntax tree of an expression.
 
     Raises:
         ValueError: The expression is not valid PromQL.
     """
-    return promql_parser.parse(expanded(text))
+    return promql_parser.parse(expand_variables(text))
 
 
 def nodes(expression: Any) -> Iterator[Any]:
@@ -40,11 +40,11 @@ def nodes(expression: Any) -> Iterator[Any]:
 
 def selectors(text: str) -> list[Any]:
     """Return the vector selectors of an expression."""
-    return [node for node in nodes(parsed(text)) if isinstance(node, promql_parser.VectorSelector)]
+    return [node for node in nodes(parse_expression(text)) if isinstance(node, promql_parser.VectorSelector)]
 
 
 def calls_of(text: str, functions: set[str]) -> Iterator[tuple[str, Any]]:
     """Yield the name and the node of each call to one of the given functions."""
-    for node in nodes(parsed(text)):
+    for node in nodes(parse_expression(text)):
         if isinstance(node, promql_parser.Call) and node.func.name in functions:
             yield node.func.name, node

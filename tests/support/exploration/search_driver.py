@@ -14,18 +14,27 @@ from random import Random
 from typing import NamedTuple, Protocol
 
 from raftchaos import limits
-from raftchaos.core.exploring.search import Search
-from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Injected, Result, Seen, Ticket
-from raftchaos.model.weak_spots import Exploration, Faults, Findings
-from raftchaos.records.record import INTEGER, pack, unpack
+from raftchaos.core.exploring.search import SearchEngine
+from raftchaos.core.tickets import (
+    Assignment,
+    InjectionCounts,
+    NonParticipantCounts,
+    ProxyObservation,
+    ResponseClass,
+    TrialOutcome,
+    TrialReport,
+    TrialToken,
+)
+from raftchaos.model.weak_spots import Exploration, FaultSet, Findings
+from raftchaos.records.record import MAX_INT64, pack, unpack
 
 TICK_MS = 250
 
 
-class Answer(NamedTuple):
+class ServiceResponse(NamedTuple):
     """The outcome of one request to a service."""
 
-    result: Result
+    result: ResponseClass
     took_ms: float
     calls: Mapping[str, int]
     form: int = 0
@@ -37,18 +46,18 @@ class Service(Protocol):
     rates: Mapping[str, float]
     """The requests per second of each endpoint."""
 
-    def answer(self, endpoint: str, faults: Faults) -> Answer: ...
+    def answer(self, endpoint: str, faults: FaultSet) -> ServiceResponse: ...
 
     def noise(self, endpoint: str, now_ms: int) -> float:
         """Return the share of requests that fail at this time without any fault."""
 
 
-class Searching(Protocol):
+class SearchStrategy(Protocol):
     """The leader's side of a search: it receives trial reports and returns assignments."""
 
-    def hear(self, now_ms: float, node: str, seen: Seen) -> None: ...
+    def on_report(self, now_ms: float, node: str, seen: TrialReport) -> None: ...
 
-    def deal(self, now_ms: float, node: str) -> Deal: ...
+    def next_assignment(self, now_ms: float, node: str) -> Assignment: ...
 
 
 @dataclass
@@ -56,24 +65,24 @@ class _Node:
     """A node's current assignment, and its observations since the last trial report."""
 
     entry: bool
-    deal: Deal = field(default_factory=Deal)
+    deal: Assignment = field(default_factory=Assignment)
     dealt_ms: int = 0
-    hands: dict[str, tuple[float, list[Ticket]]] = field(default_factory=dict)
-    ended: list[Ended] = field(default_factory=list)
+    hands: dict[str, tuple[float, list[TrialToken]]] = field(default_factory=dict)
+    ended: list[TrialOutcome] = field(default_factory=list)
     unused: list[int] = field(default_factory=list)
     others: dict[str, list[int]] = field(default_factory=lambda: defaultdict(lambda: [0, 0]))
     requests: Counter[str] = field(default_factory=Counter)
     tickets: dict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
     met: Counter[int] = field(default_factory=Counter)
 
-    def take(self, deal: Deal, now_ms: int) -> None:
+    def take(self, deal: Assignment, now_ms: int) -> None:
         self.unused += [trial.number for _, trials in self.hands.values() for trial in trials]
         self.deal = deal
         self.dealt_ms = now_ms
-        self.hands = {hand.endpoint: (hand.share, list(reversed(hand.tickets))) for hand in deal.hands}
+        self.hands = {hand.endpoint: (hand.share, list(reversed(hand.tokens))) for hand in deal.endpoints}
 
 
-class Stage:
+class SearchDriver:
     """A search with its nodes and the service under test.
 
     Args:
@@ -93,14 +102,14 @@ class Stage:
         apart: bool = False,
         loss: float = 0.0,
         passes: Mapping[str, float] | None = None,
-        search: Searching | None = None,
+        search: SearchStrategy | None = None,
     ) -> None:
         self.exploration = exploration
         self.service = service
         self._seed = seed
-        self.search = search or Search(exploration, seed, 1, None)
+        self.search = search or SearchEngine(exploration, seed, 1, None)
         self.now_ms = self.harmed = self.participants = self.requests = 0
-        self.dealt: Callable[[Faults], None] = lambda faults: None
+        self.dealt: Callable[[FaultSet], None] = lambda faults: None
         """A callback for each assigned trial that has faults."""
         self.changes: Callable[[int, int], int] = lambda fault, requests: requests
         """A function that returns how many of the requests that reached a fault were changed by it."""
@@ -113,17 +122,17 @@ class Stage:
         self._behind = self._nodes[f"n{entries if apart else 0}"]
         self._entries = entries
         self._opaque = {candidate.proxy for candidate in exploration.candidates if candidate.everybody}
-        self._ends: list[tuple[float, int, _Node, Ended]] = []
+        self._ends: list[tuple[float, int, _Node, TrialOutcome]] = []
         self._order = count()
 
     def findings(self) -> Findings:
-        assert isinstance(self.search, Search)
+        assert isinstance(self.search, SearchEngine)
         return self.search.findings()
 
     def elect(self, known: Findings) -> None:
         """Replace the leader with one that resumes from the findings in the log."""
         self._term += 1
-        self.search = Search(self.exploration, self._seed, self._term, unpack(pack(known), Findings))
+        self.search = SearchEngine(self.exploration, self._seed, self._term, unpack(pack(known), Findings))
 
     def finish(self, seconds: float, every: float = 2.0) -> Findings:
         """Run until the search ends or `seconds` have passed, and return the findings."""
@@ -137,10 +146,10 @@ class Stage:
     def run(self, seconds: float) -> None:
         for _ in range(round(1000 * seconds / TICK_MS)):
             for node in self._nodes.values():
-                if self.now_ms - node.dealt_ms >= 1000 * limits.EXPLORE_TICKET_LIFE:
-                    node.take(Deal(), self.now_ms)
-            if self._behind.deal.turn is not None:
-                self.turn_ms[self._behind.deal.turn] += TICK_MS
+                if self.now_ms - node.dealt_ms >= 1000 * limits.TRIAL_LIFETIME:
+                    node.take(Assignment(), self.now_ms)
+            if self._behind.deal.global_fault is not None:
+                self.turn_ms[self._behind.deal.global_fault] += TICK_MS
             for endpoint, rate in self.service.rates.items():
                 noise = self.service.noise(endpoint, self.now_ms)
                 for node in self._nodes.values():
@@ -159,7 +168,7 @@ class Stage:
 
     def _serve(self, node: _Node, endpoint: str, expected: float, noise: float) -> None:
         random = self._random
-        global_fault = self._behind.deal.turn
+        global_fault = self._behind.deal.global_fault
         global_faults = () if global_fault is None else (global_fault,)
         share, trials = node.hands.get(endpoint, (0.0, []))
         requests = self._some(expected * random.uniform(0.6, 1.4))
@@ -177,19 +186,19 @@ class Stage:
             faults = tuple(sorted((*applied_faults, *global_faults)))
             result, took_ms, calls, form = self.service.answer(endpoint, faults)
             self._behind.met.update(fault for fault in faults if self.exploration.candidates[fault].proxy in calls)
-            self.harmed += result in (Result.FAILED, Result.LATE)
-            if result is Result.SERVED and random.random() < noise:
-                result = Result.FAILED
+            self.harmed += result in (ResponseClass.FAILED, ResponseClass.LATE)
+            if result is ResponseClass.SERVED and random.random() < noise:
+                result = ResponseClass.FAILED
             for proxy, call_count in calls.items():
                 self._behind.requests[proxy] += call_count
                 if proxy not in proxies_without_token and proxy not in self._opaque:
                     self._behind.tickets[proxy] += [trial.number] * call_count
             end_ms = self.now_ms + start * TICK_MS + took_ms
-            heappush(self._ends, (end_ms, next(self._order), node, Ended(trial.number, result, took_ms, form)))
+            heappush(self._ends, (end_ms, next(self._order), node, TrialOutcome(trial.number, result, took_ms, form)))
         if other_count := requests - participant_count:
             # One simulated request represents all requests that are not participants.
             result, _, calls, _ = self.service.answer(endpoint, global_faults)
-            broken = result in (Result.FAILED, Result.LATE)
+            broken = result in (ResponseClass.FAILED, ResponseClass.LATE)
             self.harmed += other_count * broken
             node.others[endpoint][0] += other_count
             node.others[endpoint][1] += other_count if broken else min(other_count, self._some(other_count * noise))
@@ -198,25 +207,28 @@ class Stage:
 
     def _report(self, name: str, node: _Node, now_ms: int) -> None:
         proxies = tuple(
-            AtProxy(proxy, 0, 0, call_count, ())
+            ProxyObservation(proxy, 0, 0, call_count, ())
             if proxy in self._opaque
-            else AtProxy(proxy, call_count, 0, 0, tuple(node.tickets.get(proxy, ())))
+            else ProxyObservation(proxy, call_count, 0, 0, tuple(node.tickets.get(proxy, ())))
             for proxy, call_count in node.requests.items()
         )
-        endpoints = tuple(AtEndpoint(endpoint, *counts) for endpoint, counts in node.others.items())
+        endpoints = tuple(NonParticipantCounts(endpoint, *counts) for endpoint, counts in node.others.items())
         injected = tuple(
-            Injected(fault, self.changes(fault, call_count), call_count) for fault, call_count in node.met.items()
+            InjectionCounts(fault, self.changes(fault, call_count), call_count)
+            for fault, call_count in node.met.items()
         )
-        open_from = min((ended.ticket for _, _, owner, ended in self._ends if owner is node), default=INTEGER)
-        report = Seen(tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.deal.turn, open_from)
+        open_from = min((ended.trial_number for _, _, owner, ended in self._ends if owner is node), default=MAX_INT64)
+        report = TrialReport(
+            tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.deal.global_fault, open_from
+        )
         for collection in (node.ended, node.unused, node.others, node.requests, node.tickets, node.met):
             collection.clear()
         if self._random.random() < self._loss:
             return
-        self.search.hear(now_ms, name, report)
-        assignment = self.search.deal(now_ms, name)
-        for hand in assignment.hands:
-            for trial in hand.tickets:
+        self.search.on_report(now_ms, name, report)
+        assignment = self.search.next_assignment(now_ms, name)
+        for hand in assignment.endpoints:
+            for trial in hand.tokens:
                 if trial.faults:
                     self.dealt(trial.faults)
         if self._random.random() >= self._loss:

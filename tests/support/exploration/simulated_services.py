@@ -9,16 +9,16 @@ from math import inf
 from random import Random
 from typing import Any, NamedTuple
 
-from raftchaos.core.tickets import Result
-from raftchaos.model.weak_spots import Candidate, Exploration, Faults
-from tests.support.exploration.search_driver import Answer
+from raftchaos.core.tickets import ResponseClass
+from raftchaos.model.weak_spots import Candidate, Exploration, FaultSet
+from tests.support.exploration.search_driver import ServiceResponse
 
 LATE_MS = 1000.0
 SLOW_MS = 3000.0
-KINDS = ("down", "slow")
+FAULT_KINDS = ("down", "slow")
 
 
-class Call(NamedTuple):
+class SimulatedDependency(NamedTuple):
     """The way in which a service calls one dependency."""
 
     ms: float = 10.0
@@ -36,12 +36,12 @@ class Call(NamedTuple):
     """Whether a failure produces a response with a successful status and an error in its body."""
 
 
-class Shop:
+class SimulatedShop:
     """A service whose endpoints call their dependencies in order. Each can be down or three seconds slower."""
 
     def __init__(
         self,
-        calls: Mapping[str, Call],
+        calls: Mapping[str, SimulatedDependency],
         endpoints: Mapping[str, tuple[float, Sequence[str]]],
         seed: int = 0,
         noise: Callable[[str, int], float] = lambda endpoint, now_ms: 0.0,
@@ -51,34 +51,34 @@ class Shop:
         self.noise = noise
         self.rates = {name: rate for name, (rate, _) in endpoints.items()}
         self.uses = {name: uses for name, (_, uses) in endpoints.items()}
-        self.faults = list(product(calls, KINDS))
+        self.faults = list(product(calls, FAULT_KINDS))
         self._random = Random(seed)
 
     def exploration(self, everybody: Iterable[str] = (), **options: Any) -> Exploration:
         candidates = tuple(Candidate(proxy, kind, "latency", {}, proxy in everybody) for proxy, kind in self.faults)
         return Exploration("shop", candidates, **{"late_ms": LATE_MS, "customers_share": 1.0, **options})
 
-    def named(self, faults: Faults) -> str:
+    def named(self, faults: FaultSet) -> str:
         return " + ".join(" ".join(self.faults[fault]) for fault in faults)
 
-    def set(self, name: str) -> Faults:
+    def set(self, name: str) -> FaultSet:
         return tuple(sorted(self.faults.index(tuple(fault_name.split())) for fault_name in name.split(" + ")))
 
-    def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+    def answer(self, endpoint: str, faults: FaultSet, *, caches: bool = True) -> ServiceResponse:
         active = dict(self.faults[fault] for fault in faults)
         call_counts: Counter[str] = Counter()
-        result = Result.SERVED
+        result = ResponseClass.SERVED
         took_ms = 10.0
         for proxy in self.uses[endpoint]:
             succeeded, ms = self._use(proxy, active, call_counts, caches, 0)
             took_ms += ms
             if not succeeded and self.calls[proxy].needed:
-                result = Result.FAILED
+                result = ResponseClass.FAILED
                 break
             if not succeeded and self.calls[proxy].hushed:
-                result = Result.LOOKS_WRONG
+                result = ResponseClass.LOOKS_WRONG
         took_ms *= self._random.lognormvariate(0, 0.1)
-        return Answer(Result.LATE if took_ms > LATE_MS else result, took_ms, call_counts)
+        return ServiceResponse(ResponseClass.LATE if took_ms > LATE_MS else result, took_ms, call_counts)
 
     def _use(
         self, proxy: str, active: dict[str, str], seen: Counter[str], caches: bool, depth: int
@@ -110,33 +110,33 @@ class Shop:
     lenient = False
     """Whether a failed fallback counts as a success if that fallback is not `needed`."""
 
-    def share(self, endpoint: str, faults: Faults, requests: int = 80, *, touched: bool = False) -> float:
+    def share(self, endpoint: str, faults: FaultSet, requests: int = 80, *, touched: bool = False) -> float:
         """Return the failing share of the requests that reach any faulty proxy, or all of them if `touched`."""
         proxies = [self.faults[fault][0] for fault in faults]
         quantifier = all if touched else any
         answers = [self.answer(endpoint, faults) for _ in range(requests)]
         results = [answer.result for answer in answers if quantifier(proxy in answer.calls for proxy in proxies)]
-        return sum(result in (Result.FAILED, Result.LATE) for result in results) / max(1, len(results))
+        return sum(result in (ResponseClass.FAILED, ResponseClass.LATE) for result in results) / max(1, len(results))
 
-    def breaks(self, faults: Faults) -> bool:
+    def breaks(self, faults: FaultSet) -> bool:
         """Return whether the faults can fail more than about 1% of the requests."""
         answers = (self.answer(endpoint, faults, caches=False) for endpoint in self.uses for _ in range(60))
-        return any(answer.result in (Result.FAILED, Result.LATE) for answer in answers)
+        return any(answer.result in (ResponseClass.FAILED, ResponseClass.LATE) for answer in answers)
 
-    def weak_spots(self) -> set[Faults]:
+    def weak_spots(self) -> set[FaultSet]:
         """Return the minimal sets of one or two faults that fail at least 30% of an endpoint's affected requests."""
-        spots: set[Faults] = set()
+        spots: set[FaultSet] = set()
         for size, endpoint in product((1, 2), self.uses):
             for faults in self._sets(endpoint, size):
                 if faults not in spots and not any((fault,) in spots for fault in faults):
                     uncached_answer = self.answer(endpoint, faults, caches=False)
-                    if (uncached_answer.result is Result.FAILED or uncached_answer.took_ms > 700) and self.share(
+                    if (uncached_answer.result is ResponseClass.FAILED or uncached_answer.took_ms > 700) and self.share(
                         endpoint, faults
                     ) >= 0.3:
                         spots.add(faults)
         return spots
 
-    def _sets(self, endpoint: str, size: int) -> Iterator[Faults]:
+    def _sets(self, endpoint: str, size: int) -> Iterator[FaultSet]:
         reachable = set()
         pending = list(self.uses[endpoint])
         while pending:
@@ -148,7 +148,7 @@ class Shop:
                 yield faults
 
 
-class Guarded(Shop):
+class CircuitBreakerShop(SimulatedShop):
     """A shop with a circuit breaker: after three consecutive failures of `prices`, 100 requests skip it."""
 
     opened = _failures = _open_for = 0
@@ -167,7 +167,7 @@ class Guarded(Shop):
         return super()._use(proxy, active, seen, caches, depth)
 
 
-class Bursts:
+class BurstyNoise:
     """Background failures: a low constant rate, and bursts of 1 to 5 seconds at one endpoint or at all."""
 
     def __init__(self, seed: int, every_seconds: float = 300, usual: float = 0.003) -> None:
@@ -196,7 +196,7 @@ class Bursts:
         return share
 
 
-def drawn_shop(dependencies: int, seed: int, rate: float = 500.0) -> Shop:
+def random_shop(dependencies: int, seed: int, rate: float = 500.0) -> SimulatedShop:
     """Return a shop with random nested calls, fallbacks, retries, timeouts and caches.
 
     Args:
@@ -210,7 +210,7 @@ def drawn_shop(dependencies: int, seed: int, rate: float = 500.0) -> Shop:
         indirect_names = names[direct_count:] if name in names[:direct_count] else []
         inner = random.sample(indirect_names, min(len(indirect_names), random.choice((0, 0, 1, 2))))
         fallback = random.choice(names) if random.random() < 0.3 else None
-        calls[name] = Call(
+        calls[name] = SimulatedDependency(
             ms=random.uniform(5, 40),
             timeout_ms=random.choices((150.0, 300.0, 450.0, inf), (5, 6, 4, 1))[0],
             retries=random.choice((0, 0, 0, 1, 2)),
@@ -227,6 +227,6 @@ def drawn_shop(dependencies: int, seed: int, rate: float = 500.0) -> Shop:
         )
         for index, weight in enumerate(weights)
     }
-    shop = Shop(calls, endpoints, seed, Bursts(seed))
+    shop = SimulatedShop(calls, endpoints, seed, BurstyNoise(seed))
     shop.lenient = True
     return shop

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-class SteppedClock:
+class FakeClock:
     """A clock whose wall time and boot time are both `now`."""
 
     def __init__(self, now: float = 1000.0) -> None:

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from raftchaos.clock import Clock
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Deal, Seen
+from raftchaos.core.tickets import Assignment, TrialReport
 from raftchaos.errors import NotFound, Refused
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
 
-class InMemoryProxy:
+class FakeDataPlane:
     """Implements `core.interfaces.ProxyControl`. Use `faults` to inspect it and `touch` to simulate traffic."""
 
     def __init__(self, clock: Clock, socket_path: str = "/nonexistent/proxy.sock") -> None:
@@ -25,7 +25,7 @@ class InMemoryProxy:
         self._proxies: dict[str, HasFileno] = {}
         self.injections: list[str] = []
         """The key of every injection, in order. Injecting a fault that is already active adds nothing."""
-        self.explored: Callable[[str, Deal | None], Seen] = lambda key_prefix, deal: Seen()
+        self.explored: Callable[[str, Assignment | None], TrialReport] = lambda key_prefix, deal: TrialReport()
         """A callback that simulates an exploration. It receives each assignment while the faults are active."""
 
     @property
@@ -73,11 +73,11 @@ class InMemoryProxy:
         return dict(self._effects.get(run, {}))
 
     @property
-    def cells_dropped(self) -> int:
+    def dropped_buckets(self) -> int:
         """Zero, because the fake produces no traffic buckets."""
         return 0
 
-    def take_cells(self) -> list[bytes]:
+    def take_buckets(self) -> list[bytes]:
         """Return no traffic buckets, because the fake relays nothing."""
         return []
 
@@ -85,7 +85,7 @@ class InMemoryProxy:
         """Return the counters of each fault."""
         return {run: dict(effect) for run, effect in self._effects.items()}
 
-    async def active(self) -> dict[str, tuple[str, str]]:
+    async def active_keys(self) -> dict[str, tuple[str, str]]:
         """Return the active faults."""
         return self.faults
 
@@ -94,14 +94,14 @@ class InMemoryProxy:
         if run not in self._wanted:
             self._effects.pop(run, None)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         """Accept an assignment, and return a trial report."""
         return self.dealt(key_prefix, deal)
 
-    def dealt(self, key_prefix: str, deal: Deal | None) -> Seen:
-        """Do the same as `exchange`, synchronously."""
+    def dealt(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
+        """Do the same as `exchange_trials`, synchronously."""
         is_active = any(key.rpartition("@")[0] == key_prefix for key in self.faults)
-        return self.explored(key_prefix, deal) if is_active else Seen()
+        return self.explored(key_prefix, deal) if is_active else TrialReport()
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
         """Add a proxy."""

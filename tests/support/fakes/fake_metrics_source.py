@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from raftchaos.core import commands
 from raftchaos.core.commands import Command
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import Entry, LogFigures, ReplicaStatus
+from raftchaos.core.interfaces import CommittedEntry, ReplicaMetrics, ReplicaStatus
 from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.health import score
-from raftchaos.core.measures.traffic import Traffic
-from raftchaos.core.service_records import FaultLook, Health
+from raftchaos.core.measures.health import compute_health
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.service_records import DriftReport, PeerHealth
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import Quorum
@@ -26,7 +26,7 @@ from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
-from raftchaos.telemetry.source import ProcessUse
+from raftchaos.telemetry.source import ProcessUsage
 
 TERM = 4
 NOW_MS = 1_700_000_000_000
@@ -44,19 +44,19 @@ class FixedClock:
 
 
 @dataclass
-class Source:
+class FakeMetricsSource:
     """Implements `MetricsSource`."""
 
     machine: ReplicatedState = field(default_factory=ReplicatedState)
     name: str = "node-1"
     insecure: bool = False
-    certificate_end: float = 1_800_000_000.0
+    certificate_expiry: float = 1_800_000_000.0
     lease: NodeLease = field(default_factory=NodeLease)
     faults: list[ActiveFault] = field(default_factory=list)
-    fault_look: FaultLook = field(default_factory=FaultLook)
+    fault_look: DriftReport = field(default_factory=DriftReport)
     halts: list[HaltRecord] = field(default_factory=list)
     analytics: AnalystReport = field(default_factory=AnalystReport)
-    traffic: Traffic = field(default_factory=Traffic)
+    traffic: TrafficTotals = field(default_factory=TrafficTotals)
     members_behind: dict[str, int] = field(default_factory=dict)
 
     @property
@@ -71,17 +71,17 @@ class Source:
         quorum = Quorum(("node-1", "node-2", "node-3"), ("node-1", "node-2"), True, 0)
         return ReplicaStatus("node-1", "leader", TERM, "node-1", 9, 8, 10, quorum, True, True)
 
-    def figures(self) -> LogFigures:
-        return LogFigures(7, 1, 0.3, {"node-2": True, "node-3": False})
+    def figures(self) -> ReplicaMetrics:
+        return ReplicaMetrics(7, 1, 0.3, {"node-2": True, "node-3": False})
 
-    def behind(self) -> Mapping[str, int]:
+    def replication_lag(self) -> Mapping[str, int]:
         return self.members_behind
 
     def health_score(self) -> HealthScore | None:
-        return score("node-1", {"errors": 0.0, "availability": 0.975})
+        return compute_health("node-1", {"errors": 0.0, "availability": 0.975})
 
-    def health(self) -> Health:
-        return Health(True, True)
+    def health(self) -> PeerHealth:
+        return PeerHealth(True, True)
 
     def active_faults(self) -> Sequence[ActiveFault]:
         return self.faults
@@ -89,8 +89,8 @@ class Source:
     def local_halts(self) -> Sequence[HaltRecord]:
         return self.halts
 
-    def processes(self) -> Mapping[str, ProcessUse | None]:
-        return {"main": ProcessUse(1.5, 50_000_000, 20, 1_600_000_000.0), "proxy": None}
+    def processes(self) -> Mapping[str, ProcessUsage | None]:
+        return {"main": ProcessUsage(1.5, 50_000_000, 20, 1_600_000_000.0), "proxy": None}
 
     def restarts(self) -> Mapping[str, int]:
         return {"proxy": 1, "reaper": 0, "analyst": 0, "probes": 0, "load": 0}
@@ -99,7 +99,7 @@ class Source:
 
     def do(self, command: Command, at_ms: int = NOW_MS) -> None:
         index = self.machine.applied_index + 1
-        result = self.machine.apply(Entry(index, TERM, f"test:{index}", at_ms, commands.encode(command)))
+        result = self.machine.apply(CommittedEntry(index, TERM, f"test:{index}", at_ms, commands.encode(command)))
         assert result["ok"], result
 
     def register(self, *names: str) -> None:
@@ -131,9 +131,9 @@ def orchestration(mode: str = "parallel") -> ResolvedOrchestration:
     return parse_submission(raw, "test")
 
 
-def large(nodes: int = 500, tasks: int = 1_000, running: int = 20) -> Source:
+def large_cluster_source(nodes: int = 500, tasks: int = 1_000, running: int = 20) -> FakeMetricsSource:
     """Return a peer of a large cluster with `tasks` tasks, of which `running` are active on all nodes."""
-    source = Source()
+    source = FakeMetricsSource()
     source.do(commands.LeaderStarted(TERM, "node-1"))
     source.register("node-1")
     for number in range(min(tasks - running, 200)):
@@ -148,14 +148,14 @@ def large(nodes: int = 500, tasks: int = 1_000, running: int = 20) -> Source:
     finished_tasks = {
         f"old-{number}": bytes(bytearray(summaries[number % len(summaries)])) for number in range(tasks - running)
     }
-    running_tasks = {f"running-{number}": _running(f"running-{number}", names) for number in range(running)}
+    running_tasks = {f"running-{number}": _running_task(f"running-{number}", names) for number in range(running)}
     runs = {run.id: run for task in running_tasks.values() for run in _runs(task, names)}
     source.machine.state = replace(state, nodes=registered, finished=finished_tasks, tasks=running_tasks, runs=runs)
     source.members_behind = dict.fromkeys(names[1:], 0)
     return source
 
 
-def _running(task: str, names: list[str]) -> Task:
+def _running_task(task: str, names: list[str]) -> Task:
     return Task(
         task,
         orchestration(),

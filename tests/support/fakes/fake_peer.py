@@ -14,11 +14,11 @@ from raftchaos.core.backup import Backup
 from raftchaos.core.backup import encode as encode_backup
 from raftchaos.core.callers import CALLER, Caller
 from raftchaos.core.commands import Command
-from raftchaos.core.interfaces import Deeds, Entry, Outcome, ReplicaStatus
+from raftchaos.core.interfaces import CommittedEntry, DryRunDetails, ProposalResult, ReplicaStatus
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.health import score
-from raftchaos.core.measures.traffic import Traffic
-from raftchaos.core.service_records import EventId, Gap, Gathered, Health, ProxyRecord
+from raftchaos.core.measures.health import compute_health
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.service_records import EventGap, EventId, FanoutResult, PeerHealth, ProxyRecord
 from raftchaos.core.services import AnalystServices, raise_for_result
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.core.task_records import TaskRecord
@@ -27,7 +27,7 @@ from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
-from raftchaos.model.api.faults import ActiveFault, SeenFault
+from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.events import Event
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.resolved import ResolvedOrchestration
@@ -69,10 +69,10 @@ class SharedLog:
                 peer.catch_up()
 
 
-class NoAnalyst:
+class UnavailableAnalyst:
     """An analyst that is always unavailable."""
 
-    async def ask(self, what: str, **fields: Any) -> bytes:
+    async def query(self, what: str, **fields: Any) -> bytes:
         raise AnalystUnavailable("it is a fake")
 
 
@@ -84,16 +84,16 @@ class FakePeer:
         self._name = name
         self.machine = ReplicatedState()
         self.feed = EventFeed(self.machine.events)
-        self.analyst: AnalystServices = NoAnalyst()
+        self.analyst: AnalystServices = UnavailableAnalyst()
         self.quorum = True
         self.lagging = False
         self.live = True
         self.lacking = ""
-        self.seen: list[SeenFault] = []
+        self.seen: list[ObservedFault] = []
         self.error: RaftchaosError | None = None
         self.crash: Exception | None = None
         self.writes = 0
-        self.traffic = Traffic()
+        self.traffic = TrafficTotals()
         self.kept: dict[str, TaskRecord] = {}
         self.asked: list[tuple[str, dict[str, str]]] = []
         self.measured: dict[str, float] = {}
@@ -101,7 +101,7 @@ class FakePeer:
         self.halts_held: dict[str, HaltRecord] = {}
         self.last_result: dict[str, Any] = {}
         self.audited: list[AuditLine] = []
-        self.machine.audit = lambda _, line: self.audited.append(line)
+        self.machine.audit_sink = lambda _, line: self.audited.append(line)
         self.catch_up()
         log.peers.append(self)
 
@@ -109,7 +109,7 @@ class FakePeer:
         """Apply the new entries of the shared log."""
         for index in range(self.machine.applied_index, len(self._log.commands)):
             command, wall_ms, caller = self._log.commands[index]
-            entry = Entry(index + 1, TERM, f"test:{index}", wall_ms, commands.encode(command, caller))
+            entry = CommittedEntry(index + 1, TERM, f"test:{index}", wall_ms, commands.encode(command, caller))
             self.last_result = self.machine.apply(entry)
 
     def restore_from_snapshot(self) -> None:
@@ -119,7 +119,7 @@ class FakePeer:
         self.machine.restore(current_peer.machine.snapshot())
         self.lagging = False
 
-    def write(self, command: Command) -> Outcome:
+    def write(self, command: Command) -> ProposalResult:
         """Append and apply a command. Raise an error if there is no quorum or the command is refused."""
         self.writes += 1
         if self.crash is not None:
@@ -131,7 +131,7 @@ class FakePeer:
         self._log.append(command)
         self.catch_up()
         raise_for_result(self.last_result)
-        return Outcome(self.applied_index, self.last_result)
+        return ProposalResult(self.applied_index, self.last_result)
 
     # ---- PeerServices
 
@@ -148,11 +148,11 @@ class FakePeer:
         return False
 
     @property
-    def certificate_end(self) -> float:
+    def certificate_expiry(self) -> float:
         return 1_800_000_000.0
 
     @property
-    def confirmed(self) -> float:
+    def last_confirmed_at(self) -> float:
         return 1_700_000_000.5
 
     @property
@@ -188,16 +188,16 @@ class FakePeer:
         )
 
     def health_score(self, *, unexplained: bool = False) -> HealthScore | None:
-        return score(self.name, self.measured)
+        return compute_health(self.name, self.measured)
 
-    def health(self) -> Health:
-        return Health(self.live, self.quorum, () if self.quorum else ("it knows no leader",))
+    def health(self) -> PeerHealth:
+        return PeerHealth(self.live, self.quorum, () if self.quorum else ("it knows no leader",))
 
-    async def seen_faults(self) -> Sequence[SeenFault]:
+    async def observed_faults(self) -> Sequence[ObservedFault]:
         return self.seen
 
     @property
-    def unable(self) -> Mapping[str, str]:
+    def unsupported_faults(self) -> Mapping[str, str]:
         return {"reset_peer": "this machine has no proxy process"}
 
     def active_faults(self) -> Sequence[ActiveFault]:
@@ -213,13 +213,13 @@ class FakePeer:
         self.catch_up()
         return self.machine.applied_index
 
-    def events(self, after: EventId | None) -> AsyncGenerator[Event | Gap, None]:
+    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
         return self.feed.stream(after)
 
     def backup(self) -> bytes:
         return encode_backup(Backup(self.cluster, self.name, "0", self.applied_index, 0, self.machine.snapshot()))
 
-    async def audit(self, after: int | None, limit: int) -> Sequence[AuditLine]:
+    async def read_audit_trail(self, after: int | None, limit: int) -> Sequence[AuditLine]:
         if after is None:
             return self.audited[-limit:]
         return [line for line in self.audited if line.index > after][:limit]
@@ -231,18 +231,20 @@ class FakePeer:
     async def read(self, task: str) -> TaskRecord | None:
         return self.kept.get(task)
 
-    async def so_far(self, task: str, until_ms: int) -> TaskRecord | None:
+    async def read_unfinished(self, task: str, until_ms: int) -> TaskRecord | None:
         return self.kept.get(task) if task in self.state.tasks else None
 
     @property
     def peers(self) -> FakePeer:
         return self
 
-    async def ask(self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None) -> Gathered:
+    async def query_all(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
+    ) -> FanoutResult:
         self.asked.append((path, dict(query)))
-        return Gathered({}, dict.fromkeys(sorted({*(nodes or ())} - {self._name}), "it is a fake"))
+        return FanoutResult({}, dict.fromkeys(sorted({*(nodes or ())} - {self._name}), "it is a fake"))
 
-    async def pass_on(self, node: str, method: str, target: str, body: bytes) -> bytes:
+    async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         self.asked.append((f"{node}: {method} {target}", json.loads(body or b"{}")))
         if "/faults/active" not in target:
             return b"{}"
@@ -252,21 +254,21 @@ class FakePeer:
     def metrics_text(self) -> str:
         return "# TYPE raftchaos_is_leader gauge\nraftchaos_is_leader 1.0\n"
 
-    async def with_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+    async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         return orchestration
 
-    async def check(self, task: str, orchestration: ResolvedOrchestration) -> Deeds:
+    async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
         if self.lacking and task not in self.state.tasks:
             raise Refused(self.lacking)
         return [{"node-1": "disk_fill takes 1 GiB"} for _ in orchestration.steps]
 
-    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> Outcome:
+    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
         return self.write(commands.SubmitTask(task, orchestration))
 
-    async def decide(self, command: Command) -> Outcome:
+    async def execute(self, command: Command) -> ProposalResult:
         return self.write(command)
 
-    def behind(self) -> Mapping[str, int]:
+    def replication_lag(self) -> Mapping[str, int]:
         return {}
 
     async def promote_node(self, name: str) -> None:
@@ -336,13 +338,13 @@ class FakeAccess:
 
     async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
         token = new_join_token("a" * 64)
-        outcome = self._peer.write(commands.CreateJoinToken(token.id, token.public, seconds, single))
+        outcome = self._peer.write(commands.CreateJoinToken(token.id, token.public_key, seconds, single))
         return IssuedToken(token.id, token.text, outcome.result["expires"])
 
     async def revoke_token(self, token: str) -> str:
         return str(self._peer.write(commands.RevokeToken(token)).result["id"])
 
-    async def rotate(self) -> str:
+    async def rotate_ca(self) -> str:
         self._peer.write(commands.TrustAuthority("b" * 64, "pem"))
         return "b" * 64
 
@@ -374,7 +376,7 @@ class TaskDriver:
 
 
 @dataclass
-class Served:
+class ServedPeers:
     """Three peers that serve their API on the loopback interface, and a client for all of them."""
 
     log: SharedLog

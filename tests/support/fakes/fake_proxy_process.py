@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 
 
-class ProxyThread:
+class FakeProxyProcess:
     """A server for `revert` requests. `on` holds the keys of its active faults.
 
     It never responds while `silent` is true, and responds with an error while `refusing` is true.

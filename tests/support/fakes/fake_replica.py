@@ -15,7 +15,7 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.clock import Clock, SystemClock
 from raftchaos.consensus.notify import Waiters
-from raftchaos.core.interfaces import Entry, Outcome, ReplicaStatus, StateMachine
+from raftchaos.core.interfaces import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.model.api.cluster import Quorum
 
@@ -28,7 +28,7 @@ class InMemoryNetwork:
         self.replicas: dict[str, InMemoryReplica] = {}
         self.voters: set[str] = set()
         self.observers: set[str] = set()
-        self.log: list[Entry] = []
+        self.log: list[CommittedEntry] = []
         self.term = 0
         self.leader: str | None = None
         self._groups: list[frozenset[str]] = []
@@ -91,7 +91,7 @@ class InMemoryNetwork:
     def append(self, request_id: str, command: bytes) -> None:
         """Commit a command, and schedule the replicas to apply it."""
         wall_ms = int(self.clock.wall() * 1000)
-        self.log.append(Entry(len(self.log) + 1, self.term, request_id, wall_ms, command))
+        self.log.append(CommittedEntry(len(self.log) + 1, self.term, request_id, wall_ms, command))
         for replica in list(self.replicas.values()):
             replica.schedule()
 
@@ -108,7 +108,7 @@ class InMemoryReplica:
         self._term = 0
         self._applied = 0
         self._seen_at_start = len(network.log)
-        self._results: dict[str, Outcome] = {}
+        self._results: dict[str, ProposalResult] = {}
         self._in_flight = 0
         self._scheduled = False
         self._view: object = None
@@ -149,8 +149,8 @@ class InMemoryReplica:
         for entry in self._network.log[previously_applied:]:
             self._applied = entry.index
             result = self._machine.apply(entry)
-            self._results[entry.request_id] = Outcome(entry.index, result if isinstance(result, dict) else {})
-        while len(self._results) > limits.REQUESTS_REMEMBERED:
+            self._results[entry.request_id] = ProposalResult(entry.index, result if isinstance(result, dict) else {})
+        while len(self._results) > limits.MAX_DEDUP_REQUESTS:
             del self._results[next(iter(self._results))]
         if self._applied != previously_applied:
             for callback in self._applied_callbacks:
@@ -194,12 +194,14 @@ class InMemoryReplica:
         details = {"voters": list(quorum.voters), "reachable": list(quorum.reachable), "missing": quorum.missing}
         return NoQuorum(f"{what}: {quorum.missing} more voters must be reachable for a majority", details=details)
 
-    async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
+    async def propose(
+        self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
+    ) -> ProposalResult:
         """See ReplicatedLog."""
-        if self._in_flight >= limits.PROPOSALS_IN_FLIGHT:
-            raise Busy(f"{limits.PROPOSALS_IN_FLIGHT} writes already wait on this peer")
-        if len(command) > limits.COMMAND:
-            raise Refused(f"the command has {len(command)} bytes, at most {limits.COMMAND} are allowed")
+        if self._in_flight >= limits.MAX_PROPOSALS_IN_FLIGHT:
+            raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes already wait on this peer")
+        if len(command) > limits.MAX_COMMAND_BYTES:
+            raise Refused(f"the command has {len(command)} bytes, at most {limits.MAX_COMMAND_BYTES} are allowed")
         self._in_flight += 1
         sent = False
         try:
@@ -218,7 +220,7 @@ class InMemoryReplica:
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
         """See ReplicatedLog."""
-        if not self._leads() or self._network.term != term or len(command) > limits.COMMAND:
+        if not self._leads() or self._network.term != term or len(command) > limits.MAX_COMMAND_BYTES:
             return False
         self._network.append(request_id, command)
         return True
@@ -281,8 +283,10 @@ class InMemoryReplica:
         """See ReplicatedLog."""
         self._check_leads()
         voters = self._network.voters
-        if name not in voters and len(voters) >= limits.VOTERS:
-            raise Refused(f"{name} cannot vote: there are {len(voters)} voters, at most {limits.VOTERS} are allowed")
+        if name not in voters and len(voters) >= limits.MAX_VOTERS:
+            raise Refused(
+                f"{name} cannot vote: there are {len(voters)} voters, at most {limits.MAX_VOTERS} are allowed"
+            )
         self._check_reaches(name, raft_address, timeout)
         self._network.observers.discard(name)
         voters.add(name)
@@ -330,7 +334,7 @@ class InMemoryReplica:
         network.voters.discard(name)
         network.settle()
 
-    def behind(self) -> dict[str, int]:
+    def replication_lag(self) -> dict[str, int]:
         """See ReplicatedLog."""
         network = self._network
         others = (network.voters | network.observers) - {self.name} if self._leads() else set()

@@ -13,10 +13,10 @@ from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undoer import Undoer
+from raftchaos.faults.undoer import Reverter
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from tests.support.fakes.fake_clock import SteppedClock
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_clock import FakeClock
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 RUN = "t/1/0/a/1"
 STEP = ResolvedStep(
@@ -28,22 +28,22 @@ STEP = ResolvedStep(
     ),
     30.0,
 )
-BOTH = ("proxy:api", "proxy:web")
+BOTH_TARGETS = ("proxy:api", "proxy:web")
 
 
-def undo_open(journal: UndoJournal, by: str = "reaper") -> dict[str, str]:
+def undo_open_records(journal: UndoJournal, by: str = "reaper") -> dict[str, str]:
     """Revert and mark all open records as the reaper does. The caller must hold the journal's lock.
 
     Returns:
         The reason for each fault that is still active.
     """
-    undoer = Undoer(journal, by)
+    undoer = Reverter(journal, by)
     failures = undoer.undo(journal.open_records())
-    undoer.mark()
+    undoer.mark_done()
     return failures
 
 
-class NoSocket:
+class PlaceholderSocket:
     """A placeholder for a listening socket, which the fake data plane never uses."""
 
     def fileno(self) -> int:
@@ -54,15 +54,15 @@ class NoSocket:
 
 
 @dataclass
-class Reaper:
+class SettableReaper:
     running: bool = True
     lease_end: float = 1003.0
 
 
-class FragileProxy(InMemoryProxy):
+class FailingDataPlane(FakeDataPlane):
     """A data plane that fails for chosen keys, and records the state of the undo journal at each injection."""
 
-    def __init__(self, clock: SteppedClock, journal: UndoJournal) -> None:
+    def __init__(self, clock: FakeClock, journal: UndoJournal) -> None:
         super().__init__(clock)
         self.journal = journal
         self.fails_to_inject: set[str] = set()
@@ -87,14 +87,14 @@ class FragileProxy(InMemoryProxy):
         return await super().revert(run)
 
 
-class Bench:
+class ExecutorDriver:
     """An executor together with its fake dependencies."""
 
     def __init__(self, data_dir: Path) -> None:
-        self.clock = SteppedClock()
-        self.reaper = Reaper()
+        self.clock = FakeClock()
+        self.reaper = SettableReaper()
         self.journal = UndoJournal(data_dir)
-        self.proxy = FragileProxy(self.clock, self.journal)
+        self.proxy = FailingDataPlane(self.clock, self.journal)
         self.names = ["web", "api"]
         host = Host(proxy=self.proxy, data_dir=data_dir)
         self.faults = {name: build_fault(host, name) for name in ("http_error", "latency", "reset_peer")}
@@ -112,5 +112,5 @@ class Bench:
 
     async def start(self, permit: Callable[[], float] = lambda: 1003.0, step: ResolvedStep = STEP) -> None:
         for name in self.names:
-            await self.proxy.add_proxy(ProxySpec(name, "127.0.0.1:1", "127.0.0.1:2"), NoSocket())
+            await self.proxy.add_proxy(ProxySpec(name, "127.0.0.1:1", "127.0.0.1:2"), PlaceholderSocket())
         await self.executor.start(RUN, step, await self.executor.resolve(step), 7, permit)

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-WRITER = """
+WRITER_SCRIPT = """
 import mmap, os, sys, time
 open(sys.argv[1] + "/cgroup.procs", "w").write("0")
 block = mmap.mmap(-1, 1 << 20)
@@ -20,12 +20,12 @@ for line in sys.stdin:
 """
 
 
-class Writer:
+class DiskWriter:
     """A process in the given cgroup that writes 4 MiB on request, bypassing the page cache."""
 
     def __init__(self, group: Path, file: Path) -> None:
         self.process = subprocess.Popen(
-            [sys.executable, "-c", WRITER, str(group), str(file)],
+            [sys.executable, "-c", WRITER_SCRIPT, str(group), str(file)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

@@ -13,14 +13,14 @@ from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 NODE = NodeContext("here", ())
-_PATIENCE = 10.0
-KEY = "task/1/0/here/1#0"
+_REVERT_TIMEOUT_SECONDS = 10.0
+INJECTION_KEY = "task/1/0/here/1#0"
 
 
-class OneFault:
+class FaultDriver:
     """A driver for one fault on all of its targets."""
 
     def __init__(
@@ -35,7 +35,7 @@ class OneFault:
         cluster: tuple[str, ...] = (),
     ) -> None:
         host = Host(
-            InMemoryProxy(SystemClock()), data_dir, plugins, own_pids=lambda: own, cluster_addresses=lambda: cluster
+            FakeDataPlane(SystemClock()), data_dir, plugins, own_pids=lambda: own, cluster_addresses=lambda: cluster
         )
         self.node = node
         self.fault = build_fault(host, name)
@@ -49,7 +49,7 @@ class OneFault:
 
     def foretell(self) -> tuple[str, ...]:
         """Return a description of what the fault would do to each target."""
-        return tuple(self.fault.foretell(self.parameters, target) for target in self.resolve())
+        return tuple(self.fault.dry_run(self.parameters, target) for target in self.resolve())
 
     async def inject(self, lease: float = 60.0, seed: int = 7) -> None:
         """Resolve the targets, build the undo plan, and inject the fault."""
@@ -57,32 +57,32 @@ class OneFault:
         self.plan = [
             {**step, "use": number}
             for number, target in enumerate(self.targets)
-            for step in self.fault.undo_steps(KEY, target)
+            for step in self.fault.undo_steps(INJECTION_KEY, target)
         ]
         await self.again(lease, seed)
 
     async def again(self, lease: float = 60.0, seed: int = 7) -> None:
         """Inject the fault under the existing undo plan, as a pulse or a repetition does."""
         for target in self.targets:
-            await self.fault.inject(KEY, target, self.parameters, seed, boot() + lease)
+            await self.fault.inject(INJECTION_KEY, target, self.parameters, seed, boot_time() + lease)
 
     async def revert(self) -> dict[str, int]:
         """Revert the fault as the main process does, and return its summed effects."""
-        return total([await self._revert(target) for target in self.targets])
+        return sum_effects([await self._revert(target) for target in self.targets])
 
     async def _revert(self, target: str) -> dict[str, int]:
         """Revert the fault on one target, retrying as the agent does."""
-        deadline = boot() + _PATIENCE
+        deadline = boot_time() + _REVERT_TIMEOUT_SECONDS
         while True:
             try:
-                return await self.fault.revert(KEY, target)
+                return await self.fault.revert(INJECTION_KEY, target)
             except RevertFailed:
-                if boot() > deadline:
+                if boot_time() > deadline:
                     raise
 
     async def effects(self) -> dict[str, int]:
         """Return the fault's summed effects so far."""
-        return total([await self.fault.effects(KEY, target) for target in self.targets])
+        return sum_effects([await self.fault.effects(INJECTION_KEY, target) for target in self.targets])
 
     def reap(self) -> dict[str, int]:
         """Revert the fault as the reaper does, from the undo plan alone, and return its effects."""
@@ -93,15 +93,15 @@ class OneFault:
 
     async def seen(self) -> list[str]:
         """Return the targets on which the fault is active, as read back from the machine."""
-        return sorted(target for key, target in await self.fault.observe() or [] if key == KEY)
+        return sorted(target for key, target in await self.fault.observe() or [] if key == INJECTION_KEY)
 
 
-def total(effects: list[dict[str, int]]) -> dict[str, int]:
+def sum_effects(effects: list[dict[str, int]]) -> dict[str, int]:
     """Add up the effect counters by name."""
     names = {name for effect in effects for name in effect}
     return {name: sum(effect.get(name, 0) for effect in effects) for name in names}
 
 
-def boot() -> float:
+def boot_time() -> float:
     """Return the time of `CLOCK_BOOTTIME`, the clock that leases use."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -23,7 +23,7 @@ _SO_RCVBUFFORCE = 33
 """The constant from asm-generic/socket.h, which Python does not define."""
 
 
-def family_of(host: str) -> socket.AddressFamily:
+def address_family(host: str) -> socket.AddressFamily:
     """Return the address family of an IP address."""
     return socket.AF_INET6 if ":" in host else socket.AF_INET
 
@@ -34,14 +34,14 @@ def family_of(host: str) -> socket.AddressFamily:
 def serve(hosts: list[str], port: int) -> None:
     """Serve forever, and print "ready" once all ports are listening."""
     for host in hosts:
-        for listen_port, handler in ((port, _echo), (port + 1, _send), (port + 2, _swallow)):
-            listener = socket.create_server((host, listen_port), family=family_of(host), backlog=64)
-            _thread(_accept, listener, handler)
+        for listen_port, handler in ((port, _echo), (port + 1, _send_forever), (port + 2, _discard)):
+            listener = socket.create_server((host, listen_port), family=address_family(host), backlog=64)
+            _start_thread(_accept, listener, handler)
         for listen_port, respond in ((port, lambda data: data), (53, dns_answer)):
-            sock = socket.socket(family_of(host), socket.SOCK_DGRAM)
+            sock = socket.socket(address_family(host), socket.SOCK_DGRAM)
             sock.bind((host, listen_port))
-            _thread(_datagrams, sock, respond)
-        _thread(_accept, socket.create_server((host, 53), family=family_of(host)), _dns_stream)
+            _start_thread(_serve_datagrams, sock, respond)
+        _start_thread(_accept, socket.create_server((host, 53), family=address_family(host)), _serve_dns_over_tcp)
     print("ready", flush=True)
     threading.Event().wait()
 
@@ -52,14 +52,14 @@ def dns_answer(question: bytes) -> bytes:
     return question[:2] + b"\x81\x80" + question[4:6] + b"\x00\x01\x00\x00\x00\x00" + question[12:] + record
 
 
-def _thread(target: Any, *arguments: Any) -> None:
+def _start_thread(target: Any, *arguments: Any) -> None:
     threading.Thread(target=target, args=arguments, daemon=True).start()
 
 
 def _accept(listener: socket.socket, handle: Any) -> None:
     while True:
         connection, _ = listener.accept()
-        _thread(handle, connection)
+        _start_thread(handle, connection)
 
 
 def _echo(connection: socket.socket) -> None:
@@ -69,13 +69,13 @@ def _echo(connection: socket.socket) -> None:
             connection.sendall(data)
 
 
-def _send(connection: socket.socket) -> None:
+def _send_forever(connection: socket.socket) -> None:
     with contextlib.suppress(OSError), connection:
         while True:
             connection.sendall(bytes(65_536))
 
 
-def _swallow(connection: socket.socket) -> None:
+def _discard(connection: socket.socket) -> None:
     """Discard the input, and report the total number of bytes received after each read."""
     with contextlib.suppress(OSError), connection:
         total = 0
@@ -84,7 +84,7 @@ def _swallow(connection: socket.socket) -> None:
             connection.send(struct.pack(">Q", total))
 
 
-def _dns_stream(connection: socket.socket) -> None:
+def _serve_dns_over_tcp(connection: socket.socket) -> None:
     with contextlib.suppress(OSError, struct.error), connection:
         while True:
             (size,) = struct.unpack(">H", connection.recv(2, socket.MSG_WAITALL))
@@ -92,7 +92,7 @@ def _dns_stream(connection: socket.socket) -> None:
             connection.sendall(struct.pack(">H", len(answer)) + answer)
 
 
-def _datagrams(sock: socket.socket, answer: Any) -> None:
+def _serve_datagrams(sock: socket.socket, answer: Any) -> None:
     while True:
         data, sender = sock.recvfrom(4096)
         sock.sendto(answer(data), sender)
@@ -115,7 +115,7 @@ def connect(host: str, port: int, timeout: float = 0.5) -> dict[str, Any]:
 
 def datagrams(host: str, port: int, count: int, timeout: float = 0.5) -> dict[str, Any]:
     """Send `count` datagrams, and return how many were echoed and which errors sending raised."""
-    with socket.socket(family_of(host), socket.SOCK_DGRAM) as sock:
+    with socket.socket(address_family(host), socket.SOCK_DGRAM) as sock:
         sock.connect((host, port))
         sock.setblocking(False)
         errors = []
@@ -146,7 +146,7 @@ def datagrams(host: str, port: int, count: int, timeout: float = 0.5) -> dict[st
 
 def copies(host: str, port: int, count: int, patience: float = 0.7) -> dict[str, int]:
     """Send numbered datagrams, and count the echoes (including duplicates) and those that were overtaken."""
-    with socket.socket(family_of(host), socket.SOCK_DGRAM) as sock:
+    with socket.socket(address_family(host), socket.SOCK_DGRAM) as sock:
         sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 22)
         sock.connect((host, port))
         sock.settimeout(patience)
@@ -231,7 +231,7 @@ def ask_dns(server: str, name: str, timeout: float = 0.5, tcp: bool = False) -> 
                 connection.sendall(struct.pack(">H", len(question)) + question)
                 answer = connection.recv(4096)[2:]
         else:
-            with socket.socket(family_of(server), socket.SOCK_DGRAM) as sock:
+            with socket.socket(address_family(server), socket.SOCK_DGRAM) as sock:
                 sock.settimeout(timeout)
                 sock.connect((server, 53))
                 sock.send(question)

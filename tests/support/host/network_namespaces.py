@@ -13,7 +13,7 @@ from typing import Any
 
 from raftchaos.faults.network import places
 
-MEASURE = Path(__file__).with_name("network_meter.py")
+METER_SCRIPT = Path(__file__).with_name("network_meter.py")
 PORT = 5000
 
 
@@ -52,7 +52,7 @@ class TwoHosts:
 
     def serve(self, name: str, hosts: list[str]) -> None:
         """Start a server in a namespace."""
-        server = self.start("ip", "netns", "exec", name, sys.executable, str(MEASURE))
+        server = self.start("ip", "netns", "exec", name, sys.executable, str(METER_SCRIPT))
         assert server.stdin is not None
         server.stdin.write(f"{json.dumps(['serve', {'hosts': hosts, 'port': PORT}])}\n".encode())
         server.stdin.flush()
@@ -85,7 +85,7 @@ class TwoHosts:
         try:
             process = idle_meters.pop()
         except IndexError:  # All meters are busy, or none has been started yet.
-            process = self.start("ip", "netns", "exec", where or self.here, sys.executable, str(MEASURE))
+            process = self.start("ip", "netns", "exec", where or self.here, sys.executable, str(METER_SCRIPT))
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(f"{json.dumps([command, arguments])}\n".encode())
@@ -133,13 +133,13 @@ class TwoHosts:
         return completed.stdout
 
 
-def lacking() -> str:
+def missing_namespace_requirement() -> str:
     """Return what this machine lacks to create the namespaces, or "" if it lacks nothing."""
     if os.geteuid() != 0:
         return "root, to make network namespaces"
     for name in ("ip", "nft", "tc"):
         try:
-            places.tool(name)
-        except places.CommandFailed:
+            places.find_tool(name)
+        except places.CommandError:
             return f"the program {name} (packages iproute2, nftables)"
     return ""

@@ -6,19 +6,19 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts
 
-Make = Callable[..., OneFault]
-FOUR, SIX = TwoHosts.THERE
+FaultFactory = Callable[..., FaultDriver]
+SERVER_IPV4, SERVER_IPV6 = TwoHosts.THERE
 
 
-async def seen(hosts: TwoHosts, command: str, **arguments: Any) -> Any:
+async def measure_network(hosts: TwoHosts, command: str, **arguments: Any) -> Any:
     """Run a `network_meter` command without blocking the event loop."""
     return await asyncio.to_thread(hosts.measure, command, **arguments)
 
 
-async def connects(hosts: TwoHosts, host: str = FOUR, port: int = PORT, where: str | None = None) -> bool:
+async def connects(hosts: TwoHosts, host: str = SERVER_IPV4, port: int = PORT, where: str | None = None) -> bool:
     """Return whether a TCP echo succeeds."""
-    measurement = await seen(hosts, "connect", host=host, port=port, where=where)
+    measurement = await measure_network(hosts, "connect", host=host, port=port, where=where)
     return bool(measurement["said"] == "hello")

@@ -16,7 +16,7 @@ import aiohttp
 
 from raftchaos.http_client import http_session
 
-_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32, "End": 35, "ArrowLeft": 37, "ArrowDown": 40}
+_VIRTUAL_KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32, "End": 35, "ArrowLeft": 37, "ArrowDown": 40}
 
 
 class Browser:
@@ -91,7 +91,7 @@ class Browser:
             text = "\r"
         else:
             text = key if len(key) == 1 else ""
-        key_code = _CODES.get(key, ord(key.upper()) if len(key) == 1 else 0)
+        key_code = _VIRTUAL_KEY_CODES.get(key, ord(key.upper()) if len(key) == 1 else 0)
         event = {"key": key, "code": key, "windowsVirtualKeyCode": key_code, "modifiers": 2 if control else 0}
         for event_type in ("keyDown", "keyUp"):
             await self.call("Input.dispatchKeyEvent", type=event_type, text=text, **event)

@@ -17,12 +17,12 @@ from typing import Any
 import psutil
 
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.identity.local import forget_socket, socket_of
+from raftchaos.identity.local import find_socket, remove_stale_socket
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.http_traffic import Sampler, Upstream, probe
 
 
-def words_of(process: psutil.Process) -> list[str]:
+def command_line_of(process: psutil.Process) -> list[str]:
     """Return the command line of a process, or an empty list if the process has exited."""
     try:
         return process.cmdline()
@@ -61,7 +61,7 @@ class ApiError(Exception):
         self.body = body
 
 
-def call(port: int, method: str, path: str, body: Any = None, timeout: float = 5.0) -> Any:
+def call_api(port: int, method: str, path: str, body: Any = None, timeout: float = 5.0) -> Any:
     """Send one request to a peer's API and return the body of the response, decoded if it is JSON.
 
     Raises:
@@ -69,7 +69,7 @@ def call(port: int, method: str, path: str, body: Any = None, timeout: float = 5
         OSError: The connection failed.
     """
     address = f"127.0.0.1:{port}"
-    connection = BlockingConnection(HttpEndpoint(address, unix_socket=socket_of(address)), timeout)
+    connection = BlockingConnection(HttpEndpoint(address, unix_socket=find_socket(address)), timeout)
     try:
         payload = None if body is None else json.dumps(body)
         connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
@@ -84,8 +84,8 @@ def call(port: int, method: str, path: str, body: Any = None, timeout: float = 5
         connection.close()
 
 
-def raftchaos(*words: str, given: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a `raftchaos` command with `given` as its standard input."""
+def run_raftchaos(*words: str, given: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a `run_raftchaos` command with `given` as its standard input."""
     command = [sys.executable, "-m", "raftchaos.cli.main", *words]
     return subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
 
@@ -145,17 +145,17 @@ class PeerProcess:
         return self.process.pid
 
     def get(self, path: str, timeout: float = 5.0) -> Any:
-        return call(self.api, "GET", path, timeout=timeout)
+        return call_api(self.api, "GET", path, timeout=timeout)
 
     def post(self, path: str, body: Any = None, timeout: float = 5.0) -> Any:
-        return call(self.api, "POST", path, body if body is not None else {}, timeout)
+        return call_api(self.api, "POST", path, body if body is not None else {}, timeout)
 
     def delete(self, path: str, timeout: float = 5.0) -> Any:
-        return call(self.api, "DELETE", path, timeout=timeout)
+        return call_api(self.api, "DELETE", path, timeout=timeout)
 
     def cli(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a `raftchaos` command against this peer."""
-        return raftchaos(*words, "--peer", f"127.0.0.1:{self.api}")
+        """Run a `run_raftchaos` command against this peer."""
+        return run_raftchaos(*words, "--peer", f"127.0.0.1:{self.api}")
 
     def status(self) -> dict[str, Any]:
         status: dict[str, Any] = self.get("/api/v1/status")
@@ -224,7 +224,7 @@ class PeerProcess:
             with contextlib.suppress(psutil.NoSuchProcess):
                 child.send_signal(signal.SIGCONT)
                 child.kill()
-        forget_socket(f"127.0.0.1:{self.api}")
+        remove_stale_socket(f"127.0.0.1:{self.api}")
 
 
 class Cluster:
@@ -261,14 +261,14 @@ class Cluster:
     def __getitem__(self, name: str) -> PeerProcess:
         return self.peers[name]
 
-    def running(self) -> list[PeerProcess]:
+    def is_valid(self) -> list[PeerProcess]:
         return [peer for peer in self.peers.values() if peer.process is not None and peer.process.poll() is None]
 
     def wait_ready(self, seconds: float = 60) -> None:
         """Wait until every running peer is ready and sees all running peers as active."""
 
         def all_ready() -> bool:
-            peers = self.running()
+            peers = self.is_valid()
             if not all(peer.ready() for peer in peers):
                 return False
             for peer in peers:
@@ -287,7 +287,7 @@ class Cluster:
         """Wait until the running peers, or those in `among`, agree on one of them as leader, and return it."""
 
         def agreed_leader() -> PeerProcess | None:
-            peers = among or self.running()
+            peers = among or self.is_valid()
             leader_names = set()
             for peer in peers:
                 leader_names.add(peer.status()["leader"])
@@ -305,7 +305,7 @@ class Cluster:
 
         The timeout is long because a peer takes longer for its first document.
         """
-        recipient = peer or self.running()[0]
+        recipient = peer or self.is_valid()[0]
         return str(recipient.post("/api/v1/tasks", {"document": document, **more}, timeout=60)["id"])
 
     def wait_task(self, task: str, seconds: float, peer: PeerProcess | None = None) -> dict[str, Any]:
@@ -313,7 +313,7 @@ class Cluster:
         final_statuses = {"completed", "failed", "aborted", "cancelled", "halted", "revertFailed"}
 
         def task_if_ended() -> dict[str, Any] | None:
-            view: dict[str, Any] = (peer or self.running()[0]).get(f"/api/v1/tasks/{task}")
+            view: dict[str, Any] = (peer or self.is_valid()[0]).get(f"/api/v1/tasks/{task}")
             return view if view["status"] in final_statuses else None
 
         ended_task: dict[str, Any] = wait_until(task_if_ended, seconds, f"task {task} ended", 0.1)
@@ -413,7 +413,7 @@ def outage(name: str, seconds: float, **more: Any) -> dict[str, Any]:
     }
 
 
-def injections(cluster: Cluster) -> dict[str, int]:
+def injection_counts(cluster: Cluster) -> dict[str, int]:
     """Return how often each run was injected, by run ID, according to the logs of all peers."""
     counts: dict[str, int] = {}
     for peer in cluster.peers.values():

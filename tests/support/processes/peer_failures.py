@@ -13,7 +13,7 @@ import psutil
 
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.model.safety import SELF_HARM
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until, words_of
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 
 
 def kill_main(peer: PeerProcess) -> None:
@@ -41,9 +41,9 @@ def kill_all(peer: PeerProcess) -> None:
     peer.start()
 
 
-HARMS = [kill_main, stop_main, kill_all]
+PEER_FAILURES = [kill_main, stop_main, kill_all]
 
-HELPERS = ["raftchaos.proxy", "raftchaos.faults.reaper"]
+HELPER_MODULES = ["raftchaos.proxy", "raftchaos.faults.reaper"]
 """The modules that the peer's helper processes run."""
 
 
@@ -51,7 +51,7 @@ def kill_helper(peer: PeerProcess, module: str) -> None:
     """Send SIGKILL to the helper process that runs `module`, and wait until it has been replaced."""
 
     def running_helpers() -> set[psutil.Process]:
-        return {child for child in peer.children() if module in words_of(child)}
+        return {child for child in peer.children() if module in command_line_of(child)}
 
     victims = running_helpers()
     assert victims
@@ -60,7 +60,7 @@ def kill_helper(peer: PeerProcess, module: str) -> None:
     wait_until(lambda: running_helpers() - victims, 10, f"another {module} runs")
 
 
-def to_undo(peer: PeerProcess) -> list[str]:
+def unreverted_runs(peer: PeerProcess) -> list[str]:
     """Return the IDs of the runs that have open records in the undo journal."""
     journal = UndoJournal(peer.data)
     try:
@@ -69,7 +69,7 @@ def to_undo(peer: PeerProcess) -> list[str]:
         journal.close()
 
 
-def put_on(cluster: Cluster, name: str, parameters: dict[str, Any], seconds: float) -> str:
+def start_fault_task(cluster: Cluster, name: str, parameters: dict[str, Any], seconds: float) -> str:
     """Submit a task with one fault to a single-node cluster, and return its ID once the fault is active.
 
     On a busy machine the node may be degraded for a moment, or a slow injection may be abandoned. The task is then
@@ -82,7 +82,7 @@ def put_on(cluster: Cluster, name: str, parameters: dict[str, Any], seconds: flo
     document["metadata"] = {"name": name.replace("_", "-")}
 
     def statuses_if_started(task: str) -> list[str]:
-        view = cluster.running()[0].get(f"/api/v1/tasks/{task}")
+        view = cluster.is_valid()[0].get(f"/api/v1/tasks/{task}")
         statuses = [run["status"] for run in view["steps"][0]["runs"]]
         return [] if {"planned", "granted"}.intersection(statuses) else statuses
 

@@ -8,20 +8,20 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from tests.support.proxy.engine_driver import complete
-from tests.support.proxy.process_driver import World, read_response, request
+from tests.support.proxy.engine_driver import complete_parameters
+from tests.support.proxy.process_driver import ProxyProcessDriver, read_response, request
 
 DATA = random.Random(5).randbytes(400_000)
-SLACK = 0.5  # The delay that a busy machine may add to a measurement.
+SLACK_SECONDS = 0.5  # The delay that a busy machine may add to a measurement.
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-async def inject(world: World, kind: str, proxy: str = "echo", **parameters: object) -> str:
+async def inject(world: ProxyProcessDriver, kind: str, proxy: str = "echo", **parameters: object) -> str:
     """Inject a fault with its default parameters filled in, as a peer does."""
-    return await world.inject(kind, proxy, **complete(kind, parameters))
+    return await world.inject(kind, proxy, **complete_parameters(kind, parameters))
 
 
-async def echoed(world: World, data: bytes = b"\x00ping") -> float:
+async def echo_seconds(world: ProxyProcessDriver, data: bytes = b"\x00ping") -> float:
     """Return the duration in seconds of one round trip on a new connection."""
     reader, writer = await world.connect("echo")
     started_at = time.monotonic()
@@ -30,7 +30,7 @@ async def echoed(world: World, data: bytes = b"\x00ping") -> float:
     return time.monotonic() - started_at
 
 
-async def ended(reader: asyncio.StreamReader) -> str:
+async def wait_for_close(reader: asyncio.StreamReader) -> str:
     """Wait up to ten seconds for the connection to end, and return "reset" or "closed"."""
     try:
         async with asyncio.timeout(10):
@@ -41,7 +41,7 @@ async def ended(reader: asyncio.StreamReader) -> str:
     return "closed"
 
 
-def listening() -> set[int]:
+def listening_ports() -> set[int]:
     """Return the listening IPv4 TCP ports, according to the kernel."""
     lines = Path("/proc/net/tcp").read_text().splitlines()[1:]
     return {int(fields[1].split(":")[1], 16) for fields in map(str.split, lines) if fields[3] == "0A"}

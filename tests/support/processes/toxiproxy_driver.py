@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call, free_port, wait_until
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call_api, free_port, wait_until
 
 
-class Echo(socketserver.BaseRequestHandler):
+class EchoHandler(socketserver.BaseRequestHandler):
     """A handler that echoes its input, but responds with one megabyte to a chunk that starts with `n`."""
 
     def handle(self) -> None:
@@ -21,13 +21,13 @@ class Echo(socketserver.BaseRequestHandler):
             while data := self.request.recv(65536):
                 self.request.sendall(b"x" * 1_000_000 if data.startswith(b"n") else data)
         except ConnectionResetError:
-            assert isinstance(self.server, Server)
+            assert isinstance(self.server, EchoServer)
             self.server.resets += 1
         except OSError:
             pass
 
 
-class Server(socketserver.ThreadingTCPServer):
+class EchoServer(socketserver.ThreadingTCPServer):
     """A threaded TCP server that counts connection resets."""
 
     daemon_threads = True
@@ -36,14 +36,14 @@ class Server(socketserver.ThreadingTCPServer):
     """The number of connections that were reset."""
 
 
-class Toxiproxy:
+class ToxiproxyDriver:
     """A single-peer cluster, driven through its toxiproxy-compatible API."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.port = free_port()
         cluster.config["toxiproxy-listen"] = f"127.0.0.1:{self.port}"
-        self.server = Server(("127.0.0.1", 0), Echo)
+        self.server = EchoServer(("127.0.0.1", 0), EchoHandler)
         threading.Thread(target=self.server.serve_forever, args=(0.05,), daemon=True).start()
         self.upstream = f"127.0.0.1:{self.server.server_address[1]}"
 
@@ -53,7 +53,7 @@ class Toxiproxy:
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         """Send one request to the toxiproxy API. Raise `ApiError` if it is rejected."""
-        return call(self.port, method, path, body)
+        return call_api(self.port, method, path, body)
 
     def refusal(self, method: str, path: str, body: Any = None) -> tuple[int, str]:
         """Send a request that must be rejected, and return the status and the error message."""
@@ -139,4 +139,15 @@ def hangs_up(sock: socket.socket, within: float = 5) -> bool:
     return True
 
 
-__all__ = ["ApiError", "Toxiproxy", "ask", "connect", "hangs_up", "receive", "refuses", "relays", "timed", "wait_until"]
+__all__ = [
+    "ApiError",
+    "ToxiproxyDriver",
+    "ask",
+    "connect",
+    "hangs_up",
+    "receive",
+    "refuses",
+    "relays",
+    "timed",
+    "wait_until",
+]

@@ -18,22 +18,22 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
-PROJECT: Final = Path(__file__).parents[3]
-WITH_US: Final = ("setpriv", "--pdeathsig", "KILL")
+PROJECT_ROOT: Final = Path(__file__).parents[3]
+DIE_WITH_PARENT: Final = ("setpriv", "--pdeathsig", "KILL")
 """A command prefix that makes the command exit with the test process, even if that is killed."""
-_MARK: Final = b"--> "
+_MESSAGE_PREFIX: Final = b"--> "
 
 
-class Said(NamedTuple):
+class GuestMessage(NamedTuple):
     """A message from the guest, with the monotonic time at which the host received it."""
 
     at: float
     what: dict[str, Any]
 
 
-def say(**what: Any) -> None:
+def send_to_host(**what: Any) -> None:
     """Send a message from the guest to the host. Once this returns, a power cut cannot lose the message."""
-    os.write(1, b"\n" + _MARK + json.dumps(what).encode() + b"\n")  # The message needs its own line.
+    os.write(1, b"\n" + _MESSAGE_PREFIX + json.dumps(what).encode() + b"\n")  # The message needs its own line.
 
 
 class Guest(ABC):
@@ -43,7 +43,7 @@ class Guest(ABC):
         """Create a machine whose kernel log is written to `folder`."""
         self.folder = folder
         self._changed = threading.Condition()
-        self._said: list[Said] = []
+        self._said: list[GuestMessage] = []
         self._rest: list[str] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._reader = threading.Thread(target=self._read, daemon=True)
@@ -54,7 +54,7 @@ class Guest(ABC):
 
     def __enter__(self) -> Self:
         self.folder.mkdir(parents=True, exist_ok=True)
-        command = [*WITH_US, *self.command()]
+        command = [*DIE_WITH_PARENT, *self.command()]
         with self.log.open("wb") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, start_new_session=True
@@ -70,11 +70,11 @@ class Guest(ABC):
         """The file with the error output of the kernel, or of the program that runs it."""
         return self.folder / "kernel.log"
 
-    def said(self, **wanted: Any) -> list[Said]:
+    def said(self, **wanted: Any) -> list[GuestMessage]:
         """Return the messages received so far that have the given fields. `...` matches any value."""
-        return [message for message in list(self._said) if _fits(message.what, wanted)]
+        return [message for message in list(self._said) if _has_fields(message.what, wanted)]
 
-    def wait(self, seconds: float, **wanted: Any) -> Said:
+    def wait(self, seconds: float, **wanted: Any) -> GuestMessage:
         """Wait for a message with the given fields, and return the first match."""
         self.until(lambda: bool(self.said(**wanted)), seconds, str(wanted))
         return self.said(**wanted)[0]
@@ -110,8 +110,10 @@ class Guest(ABC):
             for line in lines:
                 with self._changed:
                     # A power cut may truncate the last line.
-                    if line.startswith(_MARK) and line.endswith(b"\n"):
-                        self._said.append(Said(time.monotonic(), json.loads(line.removeprefix(_MARK))))
+                    if line.startswith(_MESSAGE_PREFIX) and line.endswith(b"\n"):
+                        self._said.append(
+                            GuestMessage(time.monotonic(), json.loads(line.removeprefix(_MESSAGE_PREFIX)))
+                        )
                     else:
                         self._rest.append(line.decode(errors="replace").rstrip())
                     self._changed.notify_all()
@@ -119,5 +121,5 @@ class Guest(ABC):
             self._changed.notify_all()
 
 
-def _fits(what: dict[str, Any], wanted: dict[str, Any]) -> bool:
+def _has_fields(what: dict[str, Any], wanted: dict[str, Any]) -> bool:
     return all(name in what and value in (..., what[name]) for name, value in wanted.items())

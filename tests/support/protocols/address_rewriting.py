@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftchaos.proxy.rewriter import Place
+from raftchaos.proxy.rewriter import HostPort
 
 
-def proxied_address(server: Place) -> Place:
+def proxied_address(server: HostPort) -> HostPort:
     """Return the address under which clients reach a server through the proxy."""
     return "proxy.example", server[1] + 10_000

@@ -13,9 +13,9 @@ from h2.exceptions import StreamClosedError
 from h2.settings import SettingCodes, Settings
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.toxic import Fault
-from tests.support.protocols.http_wire import cuts
-from tests.support.proxy.engine_driver import Driver
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.protocols.http_wire import split_at
+from tests.support.proxy.engine_driver import EngineDriver
 
 
 def message(data: bytes) -> bytes:
@@ -23,7 +23,7 @@ def message(data: bytes) -> bytes:
     return b"\0" + len(data).to_bytes(4, "big") + data
 
 
-class Call:
+class ReceivedCall:
     """The headers, data and trailers that one side of a call has received."""
 
     def __init__(self) -> None:
@@ -45,18 +45,21 @@ class Call:
         return messages
 
 
-class Wire:
+class GrpcDriver:
     """An h2 client and server with a proxy between them. Their bytes are split at the offsets in `places`."""
 
-    def __init__(self, *faults: Fault, places: Sequence[int] = (), table: int | None = None) -> None:
-        self.driver = Driver(list(faults))
+    def __init__(self, *faults: TrafficFault, places: Sequence[int] = (), table: int | None = None) -> None:
+        self.driver = EngineDriver(list(faults))
         options = {"header_encoding": "utf-8", "validate_inbound_headers": True}
         self.client = H2Connection(H2Configuration(client_side=True, **options))
         self.service = H2Connection(H2Configuration(client_side=False, **options))
         if table is not None:
             self.client.local_settings = Settings(client=True, initial_values={SettingCodes.HEADER_TABLE_SIZE: table})
         self.places = list(places)
-        self.got: tuple[dict[int, Call], dict[int, Call]] = ({}, {})  # The client's calls, then the server's.
+        self.got: tuple[dict[int, ReceivedCall], dict[int, ReceivedCall]] = (
+            {},
+            {},
+        )  # The client's calls, then the server's.
         self.read = [0, 0]
         self.client.initiate_connection()
         self.service.initiate_connection()
@@ -68,7 +71,7 @@ class Wire:
             has_sent = False
             for direction, end in ((UPSTREAM, self.client), (DOWNSTREAM, self.service)):
                 data = end.data_to_send()
-                for piece in cuts(data, self.places):
+                for piece in split_at(data, self.places):
                     self.driver.data(direction, piece)
                 has_sent = has_sent or bool(data)
             if not self.deliver() and not has_sent:
@@ -85,11 +88,11 @@ class Wire:
                 self.note(end, self.got[direction == UPSTREAM], event)
         return has_delivered
 
-    def note(self, end: H2Connection, calls: dict[int, Call], event: Any) -> None:
+    def note(self, end: H2Connection, calls: dict[int, ReceivedCall], event: Any) -> None:
         stream = getattr(event, "stream_id", None)
         if not stream:
             return
-        call = calls.setdefault(stream, Call())
+        call = calls.setdefault(stream, ReceivedCall())
         if isinstance(event, (h2.events.RequestReceived, h2.events.ResponseReceived)):
             call.head = dict(event.headers)
         elif isinstance(event, h2.events.TrailersReceived):
@@ -132,10 +135,10 @@ class Wire:
         self.service.send_headers(stream, [("grpc-status", status), ("x-end", "y")], end_stream=True)
         self.pump()
 
-    def unary(self, path: str = "/shop.Cart/Add", data: bytes = b"q", **metadata: str) -> Call:
+    def unary(self, path: str = "/shop.Cart/Add", data: bytes = b"q", **metadata: str) -> ReceivedCall:
         """Make a unary call that the server echoes, and return what the client received."""
         stream = self.begin(path, **metadata)
-        client_call = self.got[0].setdefault(stream, Call())
+        client_call = self.got[0].setdefault(stream, ReceivedCall())
         if not client_call.ended:
             self.say(self.client, stream, data, last=True)
         else:
@@ -148,5 +151,5 @@ class Wire:
         return client_call
 
 
-def is_whole(call: Call, data: bytes) -> bool:
+def is_intact_echo(call: ReceivedCall, data: bytes) -> bool:
     return call.messages == [data] and call.trailers == {"grpc-status": "0", "x-end": "y"} and call.head["x-n"] == "1"

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Sequence
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from tests.support.proxy.engine_driver import Driver
+from tests.support.proxy.engine_driver import EngineDriver
 from tests.support.proxy.process_driver import request
 
 GET = request("GET", "/")
@@ -24,7 +24,7 @@ def chunked(body: bytes, size: int = 7) -> bytes:
     return head + b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks) + b"0\r\nX-Trailer: 1\r\n\r\n"
 
 
-def read(data: bytes, method: str = "GET") -> tuple[int, dict[str, str], bytes, bytes]:
+def parse_response(data: bytes, method: str = "GET") -> tuple[int, dict[str, str], bytes, bytes]:
     """Parse a response strictly, and return its status, headers, body and the bytes that follow it."""
     head, _, rest = data.partition(b"\r\n\r\n")
     status_line, *lines = head.decode().split("\r\n")
@@ -50,7 +50,7 @@ def read(data: bytes, method: str = "GET") -> tuple[int, dict[str, str], bytes, 
     return int(status_line.split()[1]), headers, rest[:length], rest[length:]
 
 
-def exchange(driver: Driver, sent: bytes = GET, reply: bytes | None = None) -> bytes:
+def exchange(driver: EngineDriver, sent: bytes = GET, reply: bytes | None = None) -> bytes:
     """Send a request, respond if it reaches the upstream, and return what the client received."""
     downstream_offset = len(driver.sent[DOWNSTREAM])
     upstream_offset = len(driver.sent[UPSTREAM])
@@ -60,7 +60,7 @@ def exchange(driver: Driver, sent: bytes = GET, reply: bytes | None = None) -> b
     return driver.sent[DOWNSTREAM][downstream_offset:]
 
 
-def cuts(data: bytes, places: Sequence[int]) -> list[bytes]:
+def split_at(data: bytes, places: Sequence[int]) -> list[bytes]:
     """Split data into nonempty pieces at the given offsets, which wrap around at its end."""
     boundaries = sorted({offset % (len(data) + 1) for offset in places} | {0, len(data)})
     return [data[start:end] for start, end in itertools.pairwise(boundaries) if start < end]

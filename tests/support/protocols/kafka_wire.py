@@ -20,7 +20,7 @@ _MODULES = {
     "ApiVersions": api_versions,
     **dict.fromkeys(("OffsetCommit", "OffsetFetch", "JoinGroup", "SyncGroup", "Heartbeat"), group),
 }
-KINDS: dict[str, tuple[Any, Any]] = {
+MESSAGE_CLASSES: dict[str, tuple[Any, Any]] = {
     **{
         name: (getattr(module, f"{name}Request"), getattr(module, f"{name}Response"))
         for name, module in _MODULES.items()
@@ -34,11 +34,11 @@ BROKERS = (("kafka-2.shop", 9092), ("10.0.0.1", 32768))
 
 def versions(name: str) -> range:
     """Return the versions of an API that Kafka 4 supports."""
-    first, last = KINDS[name][0].valid_versions
+    first, last = MESSAGE_CLASSES[name][0].valid_versions
     return range(first, last + 1)
 
 
-def filled(kind: Any, version: int, values: dict[str, Any]) -> Any:
+def build_message(kind: Any, version: int, values: dict[str, Any]) -> Any:
     """Return a message whose fields are taken from `values` or filled with sample data.
 
     By default, arrays contain all topics, all brokers, or two elements of any other kind.
@@ -49,10 +49,10 @@ def filled(kind: Any, version: int, values: dict[str, Any]) -> Any:
             continue
         if field.is_struct_array():
             fields[name] = [
-                filled(field.data_class, version, {**values, **element}) for element in _elements(field, values)
+                build_message(field.data_class, version, {**values, **element}) for element in _elements(field, values)
             ]
         elif field.is_struct():
-            fields[name] = filled(field.data_class, version, values)
+            fields[name] = build_message(field.data_class, version, values)
         elif name in values:
             fields[name] = values[name]
         elif field.type_str in ("string", "bytes", "records", "[]int32", "[]string"):
@@ -73,18 +73,22 @@ def _elements(field: Any, values: dict[str, Any]) -> list[dict[str, Any]]:
     return [{"index": index, "partition": index, "partition_index": index} for index in (0, 300)]
 
 
-def framed(message: Any, number: int) -> bytes:
+def encode_frame(message: Any, number: int) -> bytes:
     message.with_header(number)
     return bytes(message.encode(header=True, framed=True))
 
 
 def request(kind: str, version: int, number: int = 1, /, **values: Any) -> bytes:
-    return framed(filled(KINDS[kind][0], version, {"acks": -1, "forgotten_topics_data": [], **values}), number)
+    return encode_frame(
+        build_message(MESSAGE_CLASSES[kind][0], version, {"acks": -1, "forgotten_topics_data": [], **values}), number
+    )
 
 
 def answer(kind: str, version: int, number: int = 1, /, **values: Any) -> bytes:
     host, port = values.get("servers", BROKERS)[0]
-    return framed(filled(KINDS[kind][1], version, {"host": host, "port": port, **values}), number)
+    return encode_frame(
+        build_message(MESSAGE_CLASSES[kind][1], version, {"host": host, "port": port, **values}), number
+    )
 
 
 def frames(data: bytes) -> Iterator[bytes]:
@@ -94,7 +98,7 @@ def frames(data: bytes) -> Iterator[bytes]:
         data = data[size:]
 
 
-def decoded(kind: Any, version: int, frame: bytes) -> dict[str, Any]:
+def decode_frame(kind: Any, version: int, frame: bytes) -> dict[str, Any]:
     """Decode a frame into a dictionary, and assert that no bytes are left over."""
     message = kind.decode(frame, version=version, header=True, framed=True)
     assert len(message.encode(header=True, framed=True)) == len(frame)
@@ -108,8 +112,8 @@ def by_topic(message: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {topic.get("name") or topic.get("topic") or names[topic["topic_id"]]: topic for topic in topics}
 
 
-def errors(value: Any) -> set[int]:
+def error_codes(value: Any) -> set[int]:
     """Return all nonzero error codes in a decoded message, at any depth."""
     if isinstance(value, dict):
-        return {value.get("error_code", 0), *errors(list(value.values()))} - {0}
-    return set().union(*map(errors, value)) if isinstance(value, list) else set()
+        return {value.get("error_code", 0), *error_codes(list(value.values()))} - {0}
+    return set().union(*map(error_codes, value)) if isinstance(value, list) else set()

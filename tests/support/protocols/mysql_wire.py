@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 MYSQL_GREETING = b"\x0a10.11.19-MariaDB\0" + bytes(40)
 
@@ -12,9 +12,9 @@ def mysql_packet(number: int, body: bytes) -> bytes:
     return len(body).to_bytes(3, "little") + bytes([number]) + body
 
 
-def mysql_connection(*faults: str, capabilities: int = 0) -> Driver:
+def mysql_connection(*faults: str, capabilities: int = 0) -> EngineDriver:
     """Return a driver with these faults whose client has completed the handshake."""
-    driver = Driver([fault(name) for name in faults])
+    driver = EngineDriver([fault(name) for name in faults])
     driver.service(mysql_packet(0, MYSQL_GREETING))
     driver.client(mysql_packet(1, capabilities.to_bytes(4, "little") + b"shop"))
     driver.service(mysql_packet(2, b"\0\0\0\2\0\0\0"))

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.model.faults import FAULTS as CATALOGUE
-from raftchaos.model.fitting import read
-from raftchaos.proxy.cells import Folding
+from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.proxy.cells import TrafficAggregator
 from raftchaos.proxy.commands import (
     DOWNSTREAM,
     UPSTREAM,
@@ -22,41 +22,41 @@ from raftchaos.proxy.commands import (
     Shutdown,
     Wake,
 )
-from raftchaos.proxy.delayline import NEVER, Budget
+from raftchaos.proxy.delayline import NEVER, BufferBudget
 from raftchaos.proxy.engine import Engine
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.passing import Passed, Passing
-from raftchaos.proxy.stats import Stats
-from raftchaos.proxy.toxic import Fault
+from raftchaos.proxy.passing import ExchangeBatch, FastPath
+from raftchaos.proxy.stats import ProxyCounters
+from raftchaos.proxy.toxic import TrafficFault
 
-DATA = b"\x00" + bytes(range(1, 256)) * 40
+OPAQUE_DATA = b"\x00" + bytes(range(1, 256)) * 40
 """Bytes that match no known protocol."""
 
 
-def complete(kind: str, given: Mapping[str, object]) -> dict[str, object]:
+def complete_parameters(kind: str, given: Mapping[str, object]) -> dict[str, object]:
     """Return all parameters of a fault, with `given` merged over the minimal example in the catalog."""
     minimal_parameters = {name: value for name, value in CATALOGUE[kind].example.items() if name != "probability"}
     model = CATALOGUE[kind].parameters
-    return read(model, model.merged(minimal_parameters, given)).complete()
+    return parse_model_or_raise(model, model.merge(minimal_parameters, given)).to_document()
 
 
-def fault(kind: str, seed: int = 1, **parameters: object) -> Fault:
+def fault(kind: str, seed: int = 1, **parameters: object) -> TrafficFault:
     """Return a fault with the given parameters merged over its minimal example."""
-    return FAULTS[kind].read(complete(kind, parameters), seed)
+    return FAULTS[kind].from_parameters(complete_parameters(kind, parameters), seed)
 
 
-def dropping(**parameters: object) -> Fault:
+def dropping_blackhole(**parameters: object) -> TrafficFault:
     """Return a `blackhole` fault that drops data and then closes, as toxiproxy's clients expect."""
-    return FAULTS["blackhole"].read({"afterwards": "close", "data": "dropped", **parameters}, 1)
+    return FAULTS["blackhole"].from_parameters({"afterwards": "close", "data": "dropped", **parameters}, 1)
 
 
 @dataclass
-class Driver:
+class EngineDriver:
     """A proxied connection. `sent[UPSTREAM]` is what the server received, and `sent[DOWNSTREAM]` the client."""
 
-    faults: Sequence[Fault] = ()
+    faults: Sequence[TrafficFault] = ()
     now: float = 1000.0
-    folding: Folding = field(default_factory=Folding)
+    folding: TrafficAggregator = field(default_factory=TrafficAggregator)
     sent: list[bytes] = field(default_factory=lambda: [b"", b""])
     times: list[tuple[float, int, bytes]] = field(default_factory=list)
     shut: list[bool] = field(default_factory=lambda: [False, False])
@@ -67,12 +67,12 @@ class Driver:
     address: str = "192.0.2.1"
 
     def __post_init__(self) -> None:
-        self.stats = Stats(self.folding.proxy("p"))
-        self.budget = Budget()
+        self.stats = ProxyCounters(self.folding.counters_for("p"))
+        self.budget = BufferBudget()
         self._engine = Engine(self.stats, self.budget)
-        self.passing = Passing(self, self._engine, self.stats, Passed())
-        self.run(self._engine.open(self.faults, self.now, self.address))
-        self.passing.settle()
+        self.passing = FastPath(self, self._engine, self.stats, ExchangeBatch())
+        self.execute(self._engine.on_open(self.faults, self.now, self.address))
+        self.passing.refresh()
 
     @property
     def engine(self) -> Engine:
@@ -80,7 +80,7 @@ class Driver:
         self.passing.catch_up()
         return self._engine
 
-    def run(self, commands: Iterable[Command]) -> None:
+    def execute(self, commands: Iterable[Command]) -> None:
         for command in commands:
             assert self.over is None, "a command after the end"
             match command:
@@ -88,7 +88,7 @@ class Driver:
                     assert data
                     assert not self.shut[direction], "data after the end of its direction"
                     self.sent[direction] += data
-                    self.stats.unsent[direction] -= len(data)
+                    self.stats.unsent_bytes[direction] -= len(data)
                     self.times.append((self.now, direction, data))
                 case Shutdown(direction):
                     assert not self.shut[direction]
@@ -105,22 +105,22 @@ class Driver:
                     pass
 
     def send(self, direction: int, data: bytes) -> None:
-        self.stats.unsent[direction] += len(data)
-        self.run([Send(direction, data)])
+        self.stats.unsent_bytes[direction] += len(data)
+        self.execute([Send(direction, data)])
 
-    def remind(self, at: float, wake: Callable[[float], None]) -> None:
+    def set_timer(self, at: float, wake: Callable[[float], None]) -> None:
         self.reminder = at, wake
 
     def abort(self) -> None:
         raise AssertionError("a connection could not be followed")
 
     def data(self, direction: int, data: bytes) -> None:
-        """Process received data as `Side.data_received` and `Relay.data` do."""
-        if (self.passing.response if direction else self.passing.request)(data, self.now):
+        """Process received data as `SocketEndpoint.data_received` and `ProxyConnection.on_data` do."""
+        if (self.passing.try_response if direction else self.passing.try_request)(data, self.now):
             self.sent[direction] += data
             return
-        shaping = self.passing.shaping
-        if not self._engine.passive and (shaping.response if direction else shaping.request)(data, self.now):
+        shaping = self.passing.delay_path
+        if not self._engine.is_passive and (shaping.try_response if direction else shaping.try_request)(data, self.now):
             return
         self.follow(direction, data)
 
@@ -129,24 +129,24 @@ class Driver:
         self.passing.catch_up()
         self.stats.bytes_down += len(data) * direction
         self.stats.bytes_up += len(data) * (1 - direction)
-        if self._engine.passive and self._engine.track(direction, data, self.now):
+        if self._engine.is_passive and self._engine.track(direction, data, self.now):
             self.sent[direction] += data
-            self.passing.settle()
+            self.passing.refresh()
         else:
-            self.stats.unsent[direction] += len(data)
-            self.run(self._engine.receive(direction, data, self.now))
+            self.stats.unsent_bytes[direction] += len(data)
+            self.execute(self._engine.on_data(direction, data, self.now))
 
-    def cell(self) -> Cell:
+    def cell(self) -> TrafficBucket:
         """Close the current second, and return its traffic bucket as another process would decode it."""
-        waiting = self.engine.look(self.now)
+        waiting = self.engine.poll_unanswered(self.now)
         waiting_connections = [waiting] if waiting else []
-        self.passing.settle()
-        return Cell.decode(self.folding.close(1_700_000_000, {}, {"p": waiting_connections}).encode())
+        self.passing.refresh()
+        return TrafficBucket.decode(self.folding.close_second(1_700_000_000, {}, {"p": waiting_connections}).encode())
 
     def catch_up(self) -> None:
         """Update the counters with the data that took the fast path."""
         self.passing.catch_up()
-        self.passing.settle()
+        self.passing.refresh()
 
     def client(self, data: bytes) -> None:
         self.data(UPSTREAM, data)
@@ -156,12 +156,12 @@ class Driver:
 
     def eof(self, direction: int) -> None:
         self.passing.catch_up()
-        self.run(self._engine.eof(direction, self.now))
+        self.execute(self._engine.on_eof(direction, self.now))
 
-    def set_faults(self, *faults: Fault) -> None:
+    def set_faults(self, *faults: TrafficFault) -> None:
         self.passing.catch_up()
-        self.run(self._engine.set_faults(faults, self.now))
-        self.passing.settle()
+        self.execute(self._engine.set_faults(faults, self.now))
+        self.passing.refresh()
 
     def advance(self, seconds: float) -> None:
         """Advance time, and wake the engine at the times that it requested."""
@@ -176,7 +176,7 @@ class Driver:
             elif wake_at <= end:
                 self.now = max(self.now, wake_at)
                 self.wake_at = None
-                self.run(self.engine.wake(self.now))
+                self.execute(self.engine.on_wake(self.now))
             else:
                 break
         self.now = end

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.core.tickets import Deal, Hand, Seen, Ticket
+from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialReport, TrialToken
 from raftchaos.model.weak_spots import Candidate, Exploration
-from raftchaos.proxy.exploring.member import Member
+from raftchaos.proxy.exploring.member import TrialHeaderCodec
 from raftchaos.proxy.faults.explore import Explore
 from raftchaos.records.record import to_plain
-from tests.support.proxy.engine_driver import Driver, complete
+from tests.support.proxy.engine_driver import EngineDriver, complete_parameters
 
 SEED = 7
 NOW = 1000.0
@@ -19,7 +19,7 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 def candidate(type_: str, proxy: str = "stock", *, everybody: bool = False, **given: Any) -> Candidate:
-    parameters = {name: value for name, value in complete(type_, given).items() if name != "probability"}
+    parameters = {name: value for name, value in complete_parameters(type_, given).items() if name != "probability"}
     return Candidate(proxy, type_, type_, parameters, everybody)
 
 
@@ -29,29 +29,29 @@ def parameters(*candidates: Candidate, entry: str = "shop", **more: Any) -> dict
 
 
 def explore(proxy: str, *candidates: Candidate, upstream: str = "127.0.0.1:2", **more: Any) -> Explore:
-    fault = Explore.read(parameters(*candidates, **more), SEED)
-    fault.place(ProxySpec(proxy, "127.0.0.1:1", upstream))
+    fault = Explore.from_parameters(parameters(*candidates, **more), SEED)
+    fault.bind_to_proxy(ProxySpec(proxy, "127.0.0.1:1", upstream))
     return fault
 
 
-def exchange(fault: Explore, dealt: Deal | None, now: float) -> Seen:
+def exchange(fault: Explore, dealt: Assignment | None, now: float) -> TrialReport:
     """Give the fault an assignment that the main process has just sent, and return its trial report."""
     return fault.exchange(dealt, now, now)
 
 
-def connection(fault: Explore) -> Driver:
-    return Driver(fault.parts(NOW), NOW)
+def connection(fault: Explore) -> EngineDriver:
+    return EngineDriver(fault.active_parts(NOW), NOW)
 
 
-def deal(*sets: Sequence[int], endpoint: str = "GET /", share: float = 1.0, first: int = 1) -> Deal:
+def assignment(*sets: Sequence[int], endpoint: str = "GET /", share: float = 1.0, first: int = 1) -> Assignment:
     """Return an assignment with one trial for each set of faults, numbered from `first`."""
-    trials = tuple(Ticket(number, tuple(faults)) for number, faults in enumerate(sets, first))
-    return Deal((Hand(endpoint, share, trials),))
+    trials = tuple(TrialToken(number, tuple(faults)) for number, faults in enumerate(sets, first))
+    return Assignment((EndpointAssignment(endpoint, share, trials),))
 
 
-def member(number: int, *faults: int, header: str = "baggage", seed: int = SEED) -> str:
+def trial_token(number: int, *faults: int, header: str = "baggage", seed: int = SEED) -> str:
     """Return the token of a trial as it appears in a header."""
-    return Member(header, seed).text(Ticket(number, faults)).decode()
+    return TrialHeaderCodec(header, seed).encode_token(TrialToken(number, faults)).decode()
 
 
 def get(*lines: str, target: str = "/") -> bytes:

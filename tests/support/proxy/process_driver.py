@@ -14,19 +14,19 @@ from typing import Any, Self
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.errors import MachineUnusable
-from raftchaos.faults.undo_plan import Done, UndoPass
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.faults.undo_plan import StepOutcome, UndoPass
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.proxy.client import ProxyClient
-from raftchaos.proxy.process import ProxyProcess
+from raftchaos.proxy.process import ProxySupervisor
 from raftchaos.subprocesses.launch import free_port
 
-LEASE = 60.0
-_numbers = itertools.count()
+LEASE_SECONDS = 60.0
+_run_numbers = itertools.count()
 
 
-def boot() -> float:
+def boot_time() -> float:
     return SystemClock().boot()
 
 
@@ -39,7 +39,7 @@ def spare_ports(count: int) -> tuple[str, list[int]]:
     while True:
         first = free_port()
         ports = list(range(first, first + count))
-        with contextlib.suppress(MachineUnusable):
+        with contextlib.suppress(HostEnvironmentError):
             for port in ports:
                 listen_on(f"127.0.0.1:{port}").close()
             return f"127.0.0.1:{first}-{ports[-1]}", ports
@@ -53,7 +53,7 @@ class Request:
 
 
 @dataclass
-class Service:
+class RecordingHttpService:
     """An HTTP service that records its requests.
 
     A response contains the method, the target and the body length of the request. The response to `/chunked` is
@@ -132,11 +132,11 @@ async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 
 @dataclass
-class World:
+class ProxyProcessDriver:
     """A proxy process with the proxies `web` (HTTP) and `echo` (plain bytes)."""
 
-    process: ProxyProcess
-    service: Service
+    process: ProxySupervisor
+    service: RecordingHttpService
     ports: dict[str, int]
     sockets: dict[str, socket.socket]
     upstreams: dict[str, str]
@@ -144,8 +144,8 @@ class World:
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def open(cls, process: ProxyProcess) -> AsyncIterator[Self]:
-        service = Service()
+    async def open(cls, process: ProxySupervisor) -> AsyncIterator[Self]:
+        service = RecordingHttpService()
         servers = {
             "web": await asyncio.start_server(service.serve, "127.0.0.1", 0),
             "echo": await asyncio.start_server(echo, "127.0.0.1", 0),
@@ -161,7 +161,7 @@ class World:
         finally:
             for writer in driver.writers:
                 writer.transport.abort()  # A graceful close would wait for data that a fault holds back.
-                await hang_up(writer)
+                await close_writer(writer)
             for name in servers:
                 with contextlib.suppress(Exception):
                     await process.remove_proxy(name)
@@ -174,11 +174,11 @@ class World:
         return reader, writer
 
     async def inject(
-        self, fault: str, proxy: str = "web", *, lease: float = LEASE, seed: int = 7, **parameters: Any
+        self, fault: str, proxy: str = "web", *, lease: float = LEASE_SECONDS, seed: int = 7, **parameters: Any
     ) -> str:
-        run = f"task/0/0/node/{next(_numbers)}"
-        complete = read(FAULTS[fault].parameters, parameters).complete()
-        await self.process.inject(FaultSpec(run, fault, proxy, complete, seed, boot() + lease))
+        run = f"task/0/0/node/{next(_run_numbers)}"
+        complete = parse_model_or_raise(FAULTS[fault].parameters, parameters).to_document()
+        await self.process.inject(FaultSpec(run, fault, proxy, complete, seed, boot_time() + lease))
         return run
 
     async def get(self, target: str = "/", name: str = "web") -> tuple[int, bytes]:
@@ -188,7 +188,7 @@ class World:
             writer.write(request("GET", target))
             return await read_response(reader)
         finally:
-            await hang_up(writer)
+            await close_writer(writer)
 
 
 @contextlib.asynccontextmanager
@@ -200,13 +200,13 @@ async def connected(path: Path) -> AsyncIterator[ProxyClient]:
         client.close()
 
 
-def revert(path: Path, run: str) -> Done:
+def revert(path: Path, run: str) -> StepOutcome:
     """Revert a run as the reaper does."""
     with UndoPass() as undo_pass:
         return undo_pass.revert_on_proxies([{"socket": str(path), "key": run}])[0]
 
 
-async def hang_up(writer: asyncio.StreamWriter) -> None:
+async def close_writer(writer: asyncio.StreamWriter) -> None:
     writer.close()
     with contextlib.suppress(ConnectionError):
         await writer.wait_closed()

@@ -24,25 +24,25 @@ from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import ApiError, wait_until
 
 ROOT: Final = Path(__file__).parents[3]
-PROGRAMS: Final = Path(os.environ.get("RAFTCHAOS_TEST_KUBE") or ROOT.parent / "shared" / "kube")
+BINARIES_DIRECTORY: Final = Path(os.environ.get("RAFTCHAOS_TEST_KUBE") or ROOT.parent / "shared" / "kube")
 """The directory that contains `kube-all.tar.zst` and `certs.py`."""
 DEPLOY: Final = ROOT / "deploy" / "kubernetes"
-CUSTOM: Final = "/apis/raftchaos.io/v1"
-RESOURCES: Final = f"{CUSTOM}/namespaces/default/chaosorchestrations"
+CUSTOM_API_PATH: Final = "/apis/raftchaos.io/v1"
+RESOURCES: Final = f"{CUSTOM_API_PATH}/namespaces/default/chaosorchestrations"
 
-_ADMIN = "admin-token"
-_OPERATOR = "operator-token"
-_USER: Final = "system:serviceaccount:raftchaos:raftchaos-operator"
-_PROGRAMS: Final = ("kube-apiserver", "apiextensions-apiserver")
-_MERGE: Final = "application/merge-patch+json"
+_ADMIN_TOKEN = "admin-token"
+_OPERATOR_TOKEN = "operator-token"
+_OPERATOR_USER: Final = "system:serviceaccount:raftchaos:raftchaos-operator"
+_SERVER_BINARIES: Final = ("kube-apiserver", "apiextensions-apiserver")
+_MERGE_PATCH_TYPE: Final = "application/merge-patch+json"
 
-Right = tuple[str, str, str]
+RbacPermission = tuple[str, str, str]
 """An API group, a resource and a verb."""
 
 
-def lacking() -> str:
+def missing_api_server_requirement() -> str:
     """Return what this machine lacks to run the API server, or "" if it lacks nothing."""
-    if not (PROGRAMS / "kube-all.tar.zst").exists():
+    if not (BINARIES_DIRECTORY / "kube-all.tar.zst").exists():
         return "the programs of Kubernetes: RAFTCHAOS_TEST_KUBE names the folder of kube-all.tar.zst"
     debian_packages = {"etcd": "etcd-server", "zstd": "zstd", "kubectl": "kubectl"}
     missing = (
@@ -51,7 +51,7 @@ def lacking() -> str:
     return next(missing, "")
 
 
-def shipped(folder: str | Path) -> list[dict[str, Any]]:
+def render_manifests(folder: str | Path) -> list[dict[str, Any]]:
     """Return the manifests that `kubectl apply -k` would send, adapted to Kubernetes 1.20.
 
     Args:
@@ -65,7 +65,7 @@ def shipped(folder: str | Path) -> list[dict[str, Any]]:
     return documents
 
 
-def used(log: Path, users: Collection[str]) -> set[Right]:
+def used_permissions(log: Path, users: Collection[str]) -> set[RbacPermission]:
     """Return the permissions that `users` exercised successfully, according to an audit log."""
     permissions = set()
     for line in log.read_text().splitlines():
@@ -77,7 +77,7 @@ def used(log: Path, users: Collection[str]) -> set[Right]:
     return permissions
 
 
-def granted(roles: Iterable[dict[str, Any]]) -> set[Right]:
+def granted_permissions(roles: Iterable[dict[str, Any]]) -> set[RbacPermission]:
     """Return the permissions that the given RBAC roles grant."""
     return {
         (group, resource, verb)
@@ -103,14 +103,18 @@ class KubernetesApi:
         self.webhook = free_port()
         """The port on which the API server calls the operator's admission webhook."""
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        subprocess.run(["tar", "--zstd", "-C", root, "-xf", PROGRAMS / "kube-all.tar.zst", *_PROGRAMS], check=True)
-        subprocess.run([sys.executable, PROGRAMS / "certs.py", root], check=True)
+        subprocess.run(
+            ["tar", "--zstd", "-C", root, "-xf", BINARIES_DIRECTORY / "kube-all.tar.zst", *_SERVER_BINARIES], check=True
+        )
+        subprocess.run([sys.executable, BINARIES_DIRECTORY / "certs.py", root], check=True)
         self._context = ssl.create_default_context(cafile=root / "ca.crt")
         self.account.mkdir()
         shutil.copy(root / "ca.crt", self.account)
-        (self.account / "token").write_text(_OPERATOR)
+        (self.account / "token").write_text(_OPERATOR_TOKEN)
         (self.account / "namespace").write_text("raftchaos")
-        (root / "tokens.csv").write_text(f'{_ADMIN},admin,1,"system:masters"\n{_OPERATOR},{_USER},2\n')
+        (root / "tokens.csv").write_text(
+            f'{_ADMIN_TOKEN},admin,1,"system:masters"\n{_OPERATOR_TOKEN},{_OPERATOR_USER},2\n'
+        )
         policy = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [{"level": "Metadata"}]}
         (root / "audit.yaml").write_text(json.dumps(policy))
         cluster = {"server": self.url, "certificate-authority": str(root / "ca.crt")}
@@ -118,7 +122,7 @@ class KubernetesApi:
             "apiVersion": "v1",
             "kind": "Config",
             "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": {"token": _ADMIN}}],
+            "users": [{"name": "u", "user": {"token": _ADMIN_TOKEN}}],
             "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
             "current-context": "x",
         }
@@ -145,11 +149,11 @@ class KubernetesApi:
             "--disable-admission-plugins=ValidatingAdmissionPolicy,MutatingAdmissionPolicy",
         )
         self._pass_on()
-        for document in shipped("production"):
+        for document in render_manifests("production"):
             if document["kind"] == "MutatingWebhookConfiguration":  # The operator does not run in a pod here.
                 document["webhooks"][0]["clientConfig"] = {"url": f"https://127.0.0.1:{self.webhook}/admission"}
             self.create(document)
-        wait_until(lambda: self.get(f"{CUSTOM}/chaosorchestrations"), 60, "the resources are served")
+        wait_until(lambda: self.get(f"{CUSTOM_API_PATH}/chaosorchestrations"), 60, "the resources are served")
 
     def start_core(self) -> None:
         """Start the core server, to which clients connect, and wait until it is ready."""
@@ -179,7 +183,7 @@ class KubernetesApi:
         for process in self._processes.values():
             process.kill()
             process.wait(10)
-        for program in _PROGRAMS:
+        for program in _SERVER_BINARIES:
             (self._root / program).unlink()
 
     def ask(self, method: str, path: str, body: Any = None, *, content_type: str = "application/json") -> Any:
@@ -191,7 +195,7 @@ class KubernetesApi:
         """
         connection = http.client.HTTPSConnection("127.0.0.1", self._core, timeout=15, context=self._context)
         with contextlib.closing(connection):
-            headers = {"Authorization": f"Bearer {_ADMIN}", "Content-Type": content_type}
+            headers = {"Authorization": f"Bearer {_ADMIN_TOKEN}", "Content-Type": content_type}
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             data = response.read().decode()
@@ -204,7 +208,7 @@ class KubernetesApi:
         return self.ask("GET", path)
 
     def merge(self, path: str, change: Any) -> Any:
-        return self.ask("PATCH", path, change, content_type=_MERGE)
+        return self.ask("PATCH", path, change, content_type=_MERGE_PATCH_TYPE)
 
     def create(self, document: dict[str, Any], query: str = "") -> Any:
         """Create a resource of any kind that the tests use."""
@@ -217,9 +221,9 @@ class KubernetesApi:
         path += f"/namespaces/{namespace}" if namespace else ""
         return self.ask("POST", f"{path}/{kind.lower()}s{query}", document)
 
-    def used_by_operator(self) -> set[Right]:
+    def used_by_operator(self) -> set[RbacPermission]:
         """Return the permissions that the operator has exercised successfully."""
-        return used(self._root / "audit.log", {_USER})
+        return used_permissions(self._root / "audit.log", {_OPERATOR_USER})
 
     def _pass_on(self) -> None:
         """Configure the core server to forward CRDs and the raftchaos.io group to the newer server."""

@@ -17,11 +17,11 @@ from tests.support.real_kubernetes.api_server import RESOURCES, KubernetesApi
 
 Json = dict[str, Any]
 
-NOBODY: Json = {"targetNodes": {"selector": {"no": "node"}, "onNoTargets": "skip"}}
+NO_TARGETS_SPEC: Json = {"targetNodes": {"selector": {"no": "node"}, "onNoTargets": "skip"}}
 """Spec fields that select no node, so that the experiment ends immediately."""
 
 
-class World:
+class OperatorDriver:
     """A driver for an operator, together with its API server and its peer."""
 
     def __init__(self, root: Path, api: KubernetesApi, shop: Shop) -> None:
@@ -98,7 +98,7 @@ class World:
         """Create an experiment that adds latency to the proxy."""
         step = {"name": "slow", "scenario": "latency", "durationSeconds": seconds, "parameters": {"latencyMs": 40}}
         metadata = {"name": name, "annotations": annotations or {}}
-        return self.api.create(document(metadata, {"steps": [step], **spec}))  # type: ignore[no-any-return]
+        return self.api.create(experiment_resource(metadata, {"steps": [step], **spec}))  # type: ignore[no-any-return]
 
     def read(self, name: str) -> Json:
         """Return the current state of an experiment resource."""
@@ -131,5 +131,5 @@ class World:
         return all(item["metadata"]["name"] != name for item in self.api.get(RESOURCES)["items"])
 
 
-def document(metadata: Json, spec: Json) -> Json:
+def experiment_resource(metadata: Json, spec: Json) -> Json:
     return {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": metadata, "spec": spec}

@@ -18,30 +18,36 @@ from typing import Any, Final
 import yaml
 
 from deploy.image.pack import pack
-from tests.support.real_kubernetes.api_server import DEPLOY, PROGRAMS, ROOT, lacking, shipped
+from tests.support.real_kubernetes.api_server import (
+    BINARIES_DIRECTORY,
+    DEPLOY,
+    ROOT,
+    missing_api_server_requirement,
+    render_manifests,
+)
 
 Json = dict[str, Any]
 
 GUIDE: Final = ROOT / "docs" / "kubernetes.md"
-USER: Final = 65532
-VOTERS: Final = 3
-SHOP: Final = "10.96.0.30"
+PEER_UID: Final = 65532
+VOTER_COUNT: Final = 3
+SHOP_ADDRESS: Final = "10.96.0.30"
 """The address of the service `web` in the namespace `shop`."""
-PROVIDER: Final = "10.96.0.39"
+PROVIDER_ADDRESS: Final = "10.96.0.39"
 """The address at which the peers reach a payment provider."""
-_ADDRESSES: Final = {
-    f"raftchaos-{number}.raftchaos.raftchaos.svc": f"10.96.0.{20 + number}" for number in range(VOTERS)
+_VOTER_ADDRESSES: Final = {
+    f"raftchaos-{number}.raftchaos.raftchaos.svc": f"10.96.0.{20 + number}" for number in range(VOTER_COUNT)
 }
-_OPERATOR: Final = "10.96.0.29"
+_OPERATOR_ADDRESS: Final = "10.96.0.29"
 """The address at which the API server calls the operator's webhook."""
-MOUNTED: Final = {"usr": Path("/usr"), "checkout": ROOT, "environment": Path(sys.prefix)}
+HOST_MOUNTS: Final = {"usr": Path("/usr"), "checkout": ROOT, "environment": Path(sys.prefix)}
 """The host directories that are mounted into pods, by volume name."""
-_SHARES: Final = 20 * 1024
+_CPU_SHARES: Final = 20 * 1024
 """The cluster's CPU weight. A single process has 1024."""
 _CONTAINERS: Final = {"StatefulSet": "peer", "DaemonSet": "peer", "Deployment": "operator"}
 
 
-_NEEDED: Final = {
+_DEBIAN_PACKAGES: Final = {
     "containerd": "containerd",
     "/usr/sbin/runc": "runc",
     "/usr/lib/cni/bridge": "containernetworking-plugins",
@@ -50,19 +56,23 @@ _NEEDED: Final = {
     "gcc": "gcc",
 }
 
-_RESTART: Final = """
+_RESTART_SCRIPT: Final = """
 read -r old < "$0.pid"; mapfile -td "" words < "/proc/$old/cmdline"; kill -9 "$old"
 while [ -e "/proc/$old/fd/0" ]; do sleep 0.05; done # until then it may hold its port
 setsid "${words[@]}" >> "$0.log" 2>&1 < /dev/null & echo $! > "$0.pid"
 """
 
 
-def lacking_for_pods() -> str:
+def missing_pod_cluster_requirement() -> str:
     """Return what this machine lacks to run the cluster, or "" if it lacks nothing."""
-    missing = [f"{name} (Debian's {package})" for name, package in _NEEDED.items() if shutil.which(name) is None]
+    missing = [
+        f"{name} (Debian's {package})" for name, package in _DEBIAN_PACKAGES.items() if shutil.which(name) is None
+    ]
     if not Path(sys.base_prefix).is_relative_to("/usr"):
         missing.append("a Python that pods see: make the environment anew, with PYTHON=/usr/bin/python3")
-    return lacking() or next(iter(missing), "" if os.geteuid() == 0 else "root, who may make namespaces")
+    return missing_api_server_requirement() or next(
+        iter(missing), "" if os.geteuid() == 0 else "root, who may make namespaces"
+    )
 
 
 class PodCluster:
@@ -76,13 +86,15 @@ class PodCluster:
 
     def start(self) -> None:
         """Start the cluster, and wait until the node is ready and the CRDs can be applied."""
-        shutil.copytree(PROGRAMS, self._home, ignore=shutil.ignore_patterns("*.zst"))
+        shutil.copytree(BINARIES_DIRECTORY, self._home, ignore=shutil.ignore_patterns("*.zst"))
         (self._home / "bin").mkdir()
         for directory in ("img", "rootfs/pause", "rootfs/host"):
             (self._home / directory).mkdir(parents=True)
-        subprocess.run(["tar", "--zstd", "-C", self._home / "bin", "-xf", PROGRAMS / "kube-all.tar.zst"], check=True)
+        subprocess.run(
+            ["tar", "--zstd", "-C", self._home / "bin", "-xf", BINARIES_DIRECTORY / "kube-all.tar.zst"], check=True
+        )
         pause = self._home / "rootfs" / "pause" / "pause"
-        subprocess.run(["gcc", "-O2", "-static", "-s", "-o", pause, PROGRAMS / "pause.c"], check=True)
+        subprocess.run(["gcc", "-O2", "-static", "-s", "-o", pause, BINARIES_DIRECTORY / "pause.c"], check=True)
         host = self._home / "rootfs" / "host"
         for folder in ("usr", "tmp", "proc", "sys", "dev", "etc", "run", "root", "opt", "data"):
             (host / folder).mkdir()
@@ -102,7 +114,7 @@ class PodCluster:
             )
         self._script("up")
         # By default, all pods together would get only as much CPU as a single process of another test.
-        self.run("bash", "-c", f"echo {_SHARES} > /sys/fs/cgroup/cpu/hkube/cpu.shares")
+        self.run("bash", "-c", f"echo {_CPU_SHARES} > /sys/fs/cgroup/cpu/hkube/cpu.shares")
         self._know_names()
         self.run("./hybrid.sh", str(self._work), "raftchaos.io", folder=self._home)
 
@@ -147,14 +159,14 @@ class PodCluster:
 
     def _know_names(self) -> None:
         """Add the voters and the operator to the node's /etc/hosts, in place of DNS."""
-        addresses = {**_ADDRESSES, "raftchaos-operator.raftchaos.svc": _OPERATOR}
+        addresses = {**_VOTER_ADDRESSES, "raftchaos-operator.raftchaos.svc": _OPERATOR_ADDRESS}
         host_lines = "".join(f"{address} {name}\n" for name, address in addresses.items())
         (self.root / "hosts").write_text(f"127.0.0.1 localhost\n{host_lines}")
         self.run("mount", "--bind", str(self.root / "hosts"), "/etc/hosts")
 
     def restart(self, part: str) -> None:
         """Send SIGKILL to a Kubernetes component, such as `apiserver`, and restart it with the same arguments."""
-        self.run("bash", "-c", _RESTART, part, folder=self._work)
+        self.run("bash", "-c", _RESTART_SCRIPT, part, folder=self._work)
 
     def read(self, *words: str) -> Json:
         """Return the result of `kubectl get` as JSON."""
@@ -167,10 +179,10 @@ class PodCluster:
 
     def install(self) -> None:
         """Install the `production` overlay by following docs/kubernetes.md, and wait until all pods are ready."""
-        for number in range(VOTERS):
+        for number in range(VOTER_COUNT):
             self._volume(number)
         self._overlay()
-        self._documents.write_text(yaml.safe_dump_all(shipped(self.root / "overlay")))
+        self._documents.write_text(yaml.safe_dump_all(render_manifests(self.root / "overlay")))
         for _ in range(2):  # Running the commands a second time must be harmless.
             self._follow("Install")
         self.wait_ready()
@@ -203,7 +215,7 @@ class PodCluster:
         """Create a persistent volume owned by the peers' user, because this cluster has no provisioner."""
         folder = self.root / f"volume-{number}"
         folder.mkdir()
-        os.chown(folder, USER, USER)
+        os.chown(folder, PEER_UID, PEER_UID)
         spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": str(folder)}}
         document = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": folder.name}, "spec": spec}
         self.kubectl("apply", "-f", "-", given=json.dumps(document))
@@ -212,28 +224,28 @@ class PodCluster:
         """Write an overlay that adds this machine's mounts to `production`."""
         folder = self.root / "overlay"
         folder.mkdir()
-        services = [_service(name, address) for name, address in _ADDRESSES.items()]
+        services = [_voter_service(name, address) for name, address in _VOTER_ADDRESSES.items()]
         (folder / "services.yaml").write_text(yaml.safe_dump_all(services))
         path = f"{sys.prefix}/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         env = [{"name": "PATH", "value": path}, {"name": "PYTHONPATH", "value": str(ROOT)}]
-        addresses = {**_ADDRESSES, "web.shop": SHOP, "api.stripe.com": PROVIDER}
+        addresses = {**_VOTER_ADDRESSES, "web.shop": SHOP_ADDRESS, "api.stripe.com": PROVIDER_ADDRESS}
         aliases = [{"ip": address, "hostnames": [name]} for name, address in addresses.items()]
         patches: list[Json] = []
         for kind, container in _CONTAINERS.items():
             mounts = [
-                {"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in MOUNTED.items()
+                {"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in HOST_MOUNTS.items()
             ]
             container_patch = {"name": container, "env": env, "volumeMounts": mounts}
             node_volumes = {"data": self.root / "node", "run": self.root / "run"} if kind == "DaemonSet" else {}
             volumes = [
                 {"name": name, "hostPath": {"path": str(host_path)}}
-                for name, host_path in (MOUNTED | node_volumes).items()
+                for name, host_path in (HOST_MOUNTS | node_volumes).items()
             ]
             spec = {"hostAliases": aliases, "containers": [container_patch], "volumes": volumes}
             patch = {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "any"}}
             patch["spec"] = {"template": {"spec": spec}}
             patches.append({"target": {"kind": kind}, "patch": yaml.safe_dump(patch)})
-        cluster_ip_patch = [{"op": "add", "path": "/spec/clusterIP", "value": _OPERATOR}]
+        cluster_ip_patch = [{"op": "add", "path": "/spec/clusterIP", "value": _OPERATOR_ADDRESS}]
         patches.append(
             {"target": {"kind": "Service", "name": "raftchaos-operator"}, "patch": yaml.safe_dump(cluster_ip_patch)}
         )
@@ -248,7 +260,7 @@ class PodCluster:
         subprocess.run([self._home / "cluster.sh", self._work, word], check=check, timeout=300, capture_output=True)
 
 
-def _service(name: str, address: str) -> Json:
+def _voter_service(name: str, address: str) -> Json:
     """Return the service that gives one voter a fixed address."""
     pod = name.partition(".")[0]
     ports = [{"name": "api", "port": 7480}, {"name": "raft", "port": 7481}]

@@ -14,13 +14,13 @@ from typing import Any, Final
 
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.faults.network import places
-from raftchaos.faults.processes.proc import first_of
+from raftchaos.faults.processes.proc import oldest_pid
 from tests.support.processes.cluster_driver import ApiError, wait_until
-from tests.support.real_kubernetes.pod_cluster import MOUNTED, SHOP, Json, PodCluster
+from tests.support.real_kubernetes.pod_cluster import HOST_MOUNTS, SHOP_ADDRESS, Json, PodCluster
 
 NAMESPACE: Final = "shop"
-_PEER: Final = "127.0.0.1:7480"
-_FINAL: Final = ("completed", "failed", "aborted", "cancelled", "halted", "revertFailed")
+_PEER_ADDRESS: Final = "127.0.0.1:7480"
+_FINAL_STATUSES: Final = ("completed", "failed", "aborted", "cancelled", "halted", "revertFailed")
 
 
 class PodShop:
@@ -28,14 +28,14 @@ class PodShop:
 
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
-        self._network = places.of_process(cluster.pid)
-        self._socket = _socket_of_the_nodes_peer(self._network.inode)
+        self._network = places.namespace_of_process(cluster.pid)
+        self._socket = _node_peer_socket(self._network.inode)
 
     def start(self) -> None:
         """Start two `web` pods and their service, and wait until they respond."""
         metadata = {"name": NAMESPACE, "annotations": {"raftchaos.io/chaos": "enabled"}}
         self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
-        self.serve("web", SHOP)
+        self.serve("web", SHOP_ADDRESS)
         self.deploy("web", 2)
         self.wait_served("web", 2)
 
@@ -62,7 +62,9 @@ class PodShop:
 
         `container` and `spec` override fields of each container and of the pod spec.
         """
-        mounts = [{"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in MOUNTED.items()]
+        mounts = [
+            {"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in HOST_MOUNTS.items()
+        ]
         containers = [
             {
                 "name": f"on-{port}",
@@ -75,7 +77,7 @@ class PodShop:
             }
             for port in ports
         ]
-        volumes = [{"name": name, "hostPath": {"path": str(host_path)}} for name, host_path in MOUNTED.items()]
+        volumes = [{"name": name, "hostPath": {"path": str(host_path)}} for name, host_path in HOST_MOUNTS.items()]
         volumes.append({"name": "scratch", "emptyDir": {}})
         pod_spec = {"terminationGracePeriodSeconds": 1, "volumes": volumes, "containers": containers, **spec}
         template = {"metadata": {"labels": {"app": name}}, "spec": pod_spec}
@@ -106,12 +108,12 @@ class PodShop:
             OSError: The connection failed.
             HTTPException: The response is malformed.
         """
-        return places.inside(self._network, lambda: _get(pod["status"]["podIP"], port))
+        return places.call_in(self._network, lambda: _get_index_page(pod["status"]["podIP"], port))
 
     def connected(self, pod: Json) -> http.client.HTTPConnection:
         """Return an open connection from the node to a pod."""
         connection = http.client.HTTPConnection(pod["status"]["podIP"], 8080, timeout=5)
-        places.inside(self._network, connection.connect)
+        places.call_in(self._network, connection.connect)
         return connection
 
     def wait_served(self, app: str, count: int) -> None:
@@ -125,16 +127,18 @@ class PodShop:
 
     def run(self, pod: Json, *words: str) -> str:
         """Run a command in a pod's network and mount namespaces, and return its output."""
-        command = ["nsenter", "-t", str(_first(pod)), "-m", "-n", *words]
+        command = ["nsenter", "-t", str(_container_init_pid(pod)), "-m", "-n", *words]
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
     def kill(self, pod: Json) -> None:
         """Send SIGKILL to the init process of a pod's container."""
-        os.kill(_first(pod), signal.SIGKILL)
+        os.kill(_container_init_pid(pod), signal.SIGKILL)
 
     def group(self, pod: Json, controller: str) -> Path:
         """Return the cgroup v1 directory of a pod's container."""
-        lines = (line.split(":", 2) for line in Path(f"/proc/{_first(pod)}/cgroup").read_text().splitlines())
+        lines = (
+            line.split(":", 2) for line in Path(f"/proc/{_container_init_pid(pod)}/cgroup").read_text().splitlines()
+        )
         path = next(path for _, controllers, path in lines if controller in controllers.split(","))
         return Path(f"/sys/fs/cgroup/{controller}{path}")
 
@@ -147,7 +151,7 @@ class PodShop:
             ApiError: The status is 400 or above.
             OSError: The connection failed.
         """
-        connection = BlockingConnection(HttpEndpoint(_PEER, unix_socket=self._socket), timeout=10)
+        connection = BlockingConnection(HttpEndpoint(_PEER_ADDRESS, unix_socket=self._socket), timeout=10)
         with contextlib.closing(connection):
             payload = None if body is None else json.dumps(body)
             connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
@@ -160,7 +164,7 @@ class PodShop:
 
     def submit(self, *steps: Json, **spec: Any) -> str:
         """Submit an experiment and return the task's ID."""
-        return str(self.peer("POST", "/api/v1/tasks", {"document": document(steps, **spec)})["id"])
+        return str(self.peer("POST", "/api/v1/tasks", {"document": pod_experiment(steps, **spec)})["id"])
 
     def task(self, task: str) -> Json:
         """Return the current state of a task."""
@@ -172,7 +176,7 @@ class PodShop:
 
         def is_active() -> bool:
             view = self.task(task)
-            assert view["status"] not in _FINAL, view
+            assert view["status"] not in _FINAL_STATUSES, view
             return any(run["status"] == "active" for run in view["steps"][0]["runs"])
 
         wait_until(is_active, 30, "the fault is on", 0.1)
@@ -180,7 +184,7 @@ class PodShop:
 
     def end(self, task: str) -> Json:
         """Cancel a task unless it has ended, and return its final state."""
-        if self.task(task)["status"] not in _FINAL:
+        if self.task(task)["status"] not in _FINAL_STATUSES:
             self.peer("POST", f"/api/v1/tasks/{task}/cancel", {})
         return self.wait_ended(task)
 
@@ -205,13 +209,13 @@ class PodShop:
 
         def task_if_ended() -> Json | None:
             view = self.task(task)
-            return view if view["status"] in _FINAL else None
+            return view if view["status"] in _FINAL_STATUSES else None
 
         ended_task: Json = wait_until(task_if_ended, seconds, f"{task} ended", 0.1)
         return ended_task
 
 
-def document(steps: Sequence[Json], **spec: Any) -> Json:
+def pod_experiment(steps: Sequence[Json], **spec: Any) -> Json:
     """Return an experiment that targets one `web` pod, unless `spec` names other targets."""
     if not any("target" in key for key in spec):
         spec["targetPods"] = {"selector": {"app": "web"}}
@@ -220,7 +224,7 @@ def document(steps: Sequence[Json], **spec: Any) -> Json:
     return {**kind, "metadata": metadata, "spec": {"steps": list(steps), **spec}}
 
 
-def _get(address: str, port: int) -> tuple[int, str]:
+def _get_index_page(address: str, port: int) -> tuple[int, str]:
     connection = http.client.HTTPConnection(address, port, timeout=2)
     with contextlib.closing(connection):
         connection.request("GET", "/index.html")
@@ -228,7 +232,7 @@ def _get(address: str, port: int) -> tuple[int, str]:
         return answer.status, answer.read().decode()
 
 
-def _socket_of_the_nodes_peer(network: int) -> Path:
+def _node_peer_socket(network: int) -> Path:
     """Return the Unix socket of the DaemonSet's peer, through which its user needs no token.
 
     Other clusters may be running, so the peer is identified by the inode of its network namespace.
@@ -243,13 +247,13 @@ def _socket_of_the_nodes_peer(network: int) -> Path:
     raise AssertionError("found no peer on the node")
 
 
-def _first(pod: Json) -> int:
+def _container_init_pid(pod: Json) -> int:
     """Return the ID of the init process of a pod's container."""
     uid = pod["metadata"]["uid"]
-    return first_of(int(process.name) for process in Path("/proc").glob("[0-9]*") if _is_app(process, uid))
+    return oldest_pid(int(process.name) for process in Path("/proc").glob("[0-9]*") if _is_app_process(process, uid))
 
 
-def _is_app(process: Path, uid: str) -> bool:
+def _is_app_process(process: Path, uid: str) -> bool:
     """Return whether a process belongs to the pod with this UID and is not its pause container."""
     with contextlib.suppress(OSError):
         return uid in (process / "cgroup").read_text() and (process / "comm").read_text() != "pause\n"

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 Json = dict[str, Any]
 
-_least: dict[str, Json] = {
+_minimal_objects: dict[str, Json] = {
     "": {"steps": [{"name": "a", "scenario": "latency"}]},
     "steadyState[]": {"name": "a", "type": "health"},
     "load[]": {"name": "a", "address": "a:1", "requestsPerSecond": 1},
@@ -22,11 +22,11 @@ _least: dict[str, Json] = {
     "steps[].ramp": {"parameter": "latencyMs", "from": 5, "to": 7},
 }
 """The smallest valid object at each path. For other paths, an object with the required fields is added on use."""
-_INSTEAD: Final = {"steps[].faults": "scenario"}
+_EXCLUSIVE_FIELDS: Final = {"steps[].faults": "scenario"}
 """For a field's path, the sibling field that must be removed when the field is set."""
 
 
-class Case(NamedTuple):
+class BoundaryCase(NamedTuple):
     """A valid and an invalid spec that differ only in the value at the path `place`."""
 
     place: str
@@ -34,7 +34,7 @@ class Case(NamedTuple):
     bad: Json
 
 
-def cases(schema: Json, place: str = "") -> Iterator[Case]:
+def boundary_cases(schema: Json, place: str = "") -> Iterator[BoundaryCase]:
     """Yield a case for each bound in the schema of an object."""
     for name, field_schema in schema["properties"].items():
         path = f"{place}.{name}".lstrip(".")
@@ -43,23 +43,23 @@ def cases(schema: Json, place: str = "") -> Iterator[Case]:
         )
         if "properties" in item_schema:
             required_fields = {
-                field: _some(item_schema["properties"][field]) for field in item_schema.get("required", [])
+                field: _valid_value(item_schema["properties"][field]) for field in item_schema.get("required", [])
             }
-            _least.setdefault(item_path, required_fields)
-        for good, bad in [*_edges(field_schema), *_lengths(field_schema, item_path)]:
-            yield Case(path, _spec(path, good), _spec(path, bad))
+            _minimal_objects.setdefault(item_path, required_fields)
+        for good, bad in [*_boundary_values(field_schema), *_boundary_lists(field_schema, item_path)]:
+            yield BoundaryCase(path, _minimal_spec(path, good), _minimal_spec(path, bad))
         if "properties" in item_schema:
-            yield from cases(item_schema, item_path)
+            yield from boundary_cases(item_schema, item_path)
         elif "items" in field_schema and "type" in item_schema:
-            for good, bad in _edges(item_schema):
-                yield Case(item_path, _spec(path, [good]), _spec(path, [bad]))
+            for good, bad in _boundary_values(item_schema):
+                yield BoundaryCase(item_path, _minimal_spec(path, [good]), _minimal_spec(path, [bad]))
 
 
-def _some(schema: Json) -> Any:
-    return next((good for good, _ in _edges(schema)), "a")
+def _valid_value(schema: Json) -> Any:
+    return next((good for good, _ in _boundary_values(schema)), "a")
 
 
-def _edges(schema: Json) -> Iterator[tuple[Any, Any]]:
+def _boundary_values(schema: Json) -> Iterator[tuple[Any, Any]]:
     """Yield a valid and an invalid value for each constraint of a schema."""
     is_integer = schema.get("type") == "integer"
     for bound, direction in (("minimum", -1), ("maximum", 1)):
@@ -84,14 +84,14 @@ def _edges(schema: Json) -> Iterator[tuple[Any, Any]]:
         yield [element], [element, element]
 
 
-def _lengths(schema: Json, place: str) -> Iterator[tuple[Any, Any]]:
+def _boundary_lists(schema: Json, place: str) -> Iterator[tuple[Any, Any]]:
     """Yield lists of the longest and shortest valid lengths, each with one that is an item too long or short.
 
     Every item has a unique name.
     """
 
     def items(count: int) -> list[Any]:
-        templates = copy.deepcopy([_least.get(place, "")] * count)
+        templates = copy.deepcopy([_minimal_objects.get(place, "")] * count)
         return [
             {**item, **({"name": f"a{index}"} if "name" in item else {})} if item else f"a{index}"
             for index, item in enumerate(templates)
@@ -105,19 +105,19 @@ def _lengths(schema: Json, place: str) -> Iterator[tuple[Any, Any]]:
         yield items(schema["minItems"]), items(schema["minItems"] - 1)
 
 
-def _spec(path: str, value: Any) -> Json:
+def _minimal_spec(path: str, value: Any) -> Json:
     """Return the smallest spec that has `value` at `path`."""
-    spec = copy.deepcopy(_least[""])
+    spec = copy.deepcopy(_minimal_objects[""])
     parent_path = ""
     container = spec
     *parents, field = path.split(".")
     for parent in parents:
         parent_path = f"{parent_path}.{parent}".lstrip(".")
-        child = copy.deepcopy(_least[parent_path])
+        child = copy.deepcopy(_minimal_objects[parent_path])
         name = parent.removesuffix("[]")
         container[name] = [child] if parent.endswith("[]") else child
-        container.pop(_INSTEAD.get(parent_path.removesuffix("[]"), ""), None)
+        container.pop(_EXCLUSIVE_FIELDS.get(parent_path.removesuffix("[]"), ""), None)
         container = child
-    container.pop(_INSTEAD.get(path, ""), None)
+    container.pop(_EXCLUSIVE_FIELDS.get(path, ""), None)
     container[field] = value
     return spec

@@ -9,28 +9,28 @@ from functools import cache
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.api.reports import put_together
+from raftchaos.api.reports import merge_report
 from raftchaos.core import history, reasons
 from raftchaos.core.judging.readings import (
+    ProbeSample,
     ProbeSource,
-    Reading,
-    Sent,
+    TaskSample,
 )
 from raftchaos.core.judging.verdict import conclude
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.progress import Progress
-from raftchaos.core.service_records import Gathered
-from raftchaos.core.task_records import AskedFor, Second, TaskRecord, record
+from raftchaos.core.service_records import FanoutResult
+from raftchaos.core.task_records import TaskRecord, TaskWithRuns, TrafficSecond, build_record
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.judged import Asserted, BrokeIn, Judged
+from raftchaos.model.judged import BreachLocation, Evaluation, StoredAssertionResult
 from raftchaos.model.probe_failures import UnexpectedStatus
 from raftchaos.model.reasons.assertions import GoodAnswerShare
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import FailedRequests, ProbeCouldNotRun, TooManyErrors, WrongAnswers
 from raftchaos.model.reasons.steady_state import ClientRequestCount
 from raftchaos.model.resolved import (
-    Claim,
+    AssertionKind,
     ResolvedFault,
     ResolvedOrchestration,
     ResolvedProbe,
@@ -50,67 +50,68 @@ FAULTS = (
     ResolvedFault("latency", {"proxy": ["payments"], "latencyMs": 300.0, "jitterMs": 50.0}),
     ResolvedFault("http_error", {"proxy": ["payments"], "statusCode": 503, "probability": 0.3}),
 )
-STEADY = (
+STEADY_STATE = (
     ResolvedProbe("few requests fail", "traffic", {}, {"errorShareBelow": 0.01}),
     ResolvedProbe("checkout answers", "http", {"url": "http://127.0.0.1:8080/"}, {"status": [200], "belowMs": 800.0}),
 )
 
 
 @cache
-def passed(name: str = "checkout-bears-slow-payments") -> TaskReport:
+def passed_report(name: str = "checkout-bears-slow-payments") -> TaskReport:
     """Return a report in which the shop tolerated both faults."""
     return _report(name)
 
 
-def passed_with(probe: ResolvedProbe) -> TaskReport:
+def passed_report_with(probe: ResolvedProbe) -> TaskReport:
     """Return a passed report whose steady state has only the given probe."""
     return _report("other", probes=(probe,))
 
 
 @cache
-def failed(name: str = "checkout-bears-failing-payments") -> TaskReport:
+def failed_report(name: str = "checkout-bears-failing-payments") -> TaskReport:
     """Return a report of a task that was aborted by errors in its second step. One node is unreachable."""
     return _report(name, broke=True)
 
 
-def asserted(**held: bool | None) -> TaskReport:
+def report_with_assertions(**held: bool | None) -> TaskReport:
     """Return a report with a healthy steady state, the given assertion results, and an anomaly on node-2."""
     outcomes = tuple(
-        Asserted(name, Claim.HOLDS, GoodAnswerShare(name, 60, 0.5, 0.9), result) for name, result in held.items()
+        StoredAssertionResult(name, AssertionKind.HOLDS, GoodAnswerShare(name, 60, 0.5, 0.9), result)
+        for name, result in held.items()
     )
     metric = 'error_ratio{endpoint="GET /cart"}'
     at = START_MS / 1000
     anomaly = Anomaly("id", AnomalyType.HIGH_ERROR_RATE, metric, at, at, 0.5, expected=False, nodes=("node-2",))
-    return replace(_report("asserted", judged=Judged(assertions=outcomes)), anomalies=(anomaly,))
+    return replace(_report("asserted", judged=Evaluation(assertions=outcomes)), anomalies=(anomaly,))
 
 
-def observed() -> TaskReport:
+def observed_report() -> TaskReport:
     """Return the report of an experiment without a steady state."""
     return _report("what-clients-see", probes=())
 
 
-def unasked() -> TaskReport:
+def inconclusive_report() -> TaskReport:
     """Return a report in which the service's health is unknown because a probe could not run."""
-    return _report("no-answer", judged=Judged(unknown=ProbeCouldNotRun("checkout answers", "node-3", 1)))
+    return _report("no-answer", judged=Evaluation(unknown=ProbeCouldNotRun("checkout answers", "node-3", 1)))
 
 
-def forgotten() -> TaskReport:
+def report_without_records() -> TaskReport:
     """Return the report of a task of which no node has a record anymore."""
-    ended_ms, summary = _ended(task("long-ago"), 30, Judged())
-    return put_together("node-1", None, Gathered({"node-2": b""}, {}), summary, ended_ms)
+    ended_ms, summary = _finish_task(task("long-ago"), 30, Evaluation())
+    return merge_report("node-1", None, FanoutResult({"node-2": b""}, {}), summary, ended_ms)
 
 
-def not_begun() -> TaskReport:
+def unhealthy_baseline_report() -> TaskReport:
     """Return a report in which the service was unhealthy before the first fault."""
     errors = TooManyErrors(WrongAnswers("checkout answers", 3, 3, STATUS_503), 0.05)
     explanation = Explanation.of(ReasonCategory.NOT_WELL, errors)
     aborted_task = replace(task("not-well"), started_ms=0, final=TaskStatus.ABORTED, explanation=explanation)
-    ended_ms, summary = _ended(aborted_task, 30, Judged())
-    local_record = _node("node-1", AskedFor(aborted_task, ()), ended_ms, broke=False)
-    return put_together("node-1", local_record, Gathered({}, {}), summary, ended_ms)
+    ended_ms, summary = _finish_task(aborted_task, 30, Evaluation())
+    local_record = _node_record("node-1", TaskWithRuns(aborted_task, ()), ended_ms, broke=False)
+    return merge_report("node-1", local_record, FanoutResult({}, {}), summary, ended_ms)
 
 
-def task(name: str, probes: tuple[ResolvedProbe, ...] = STEADY) -> Task:
+def task(name: str, probes: tuple[ResolvedProbe, ...] = STEADY_STATE) -> Task:
     """Return a task with two steps of 30 seconds on two nodes."""
     experiment = ResolvedOrchestration(
         name=name,
@@ -146,20 +147,24 @@ def _runs(finished_task: Task, last_step_seconds: int) -> tuple[Run, ...]:
     )
 
 
-def _ended(finished_task: Task, last_step_seconds: int, evaluation: Judged) -> tuple[int, history.FinishedTask]:
+def _finish_task(
+    finished_task: Task, last_step_seconds: int, evaluation: Evaluation
+) -> tuple[int, history.FinishedTask]:
     """Return the end time and the summary of a task."""
     ended_ms = START_MS + (44 + last_step_seconds) * 1000
     progress = Progress(finished_task, list(_runs(finished_task, last_step_seconds)))
-    return ended_ms, history.load(history.summarize(progress, conclude(progress, evaluation), evaluation, ended_ms))
+    return ended_ms, history.decode_summary(
+        history.summarize(progress, conclude(progress, evaluation), evaluation, ended_ms)
+    )
 
 
 def _report(
     name: str,
     *,
     broke: bool = False,
-    probes: tuple[ResolvedProbe, ...] = STEADY,
+    probes: tuple[ResolvedProbe, ...] = STEADY_STATE,
     # The default is immutable, so it can be shared.
-    judged: Judged = Judged(recovered_ms=1400, clients=ClientRequestCount(6000, 0)),  # noqa: B008
+    judged: Evaluation = Evaluation(recovered_ms=1400, clients=ClientRequestCount(6000, 0)),  # noqa: B008
 ) -> TaskReport:
     finished_task = task(name, probes)
     last_step_seconds = 12 if broke else 30
@@ -168,15 +173,17 @@ def _report(
         finished_task = replace(
             finished_task, final=TaskStatus.ABORTED, explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors)
         )
-        judged = replace(judged, clients=ClientRequestCount(4200, 126), broke_in=BrokeIn(1, START_MS + 34_700, 700))
-    ended_ms, summary = _ended(finished_task, last_step_seconds, judged)
-    record_request = AskedFor(finished_task, _runs(finished_task, last_step_seconds))
-    records = {node: _node(node, record_request, ended_ms, broke) for node in ("node-1", "node-2", "node-3")}
+        judged = replace(
+            judged, clients=ClientRequestCount(4200, 126), broke_in=BreachLocation(1, START_MS + 34_700, 700)
+        )
+    ended_ms, summary = _finish_task(finished_task, last_step_seconds, judged)
+    record_request = TaskWithRuns(finished_task, _runs(finished_task, last_step_seconds))
+    records = {node: _node_record(node, record_request, ended_ms, broke) for node in ("node-1", "node-2", "node-3")}
     unreachable = {"node-2": "it did not answer within 8 s"} if broke else {}
     answers = {
         node: pack(node_record) for node, node_record in records.items() if node != "node-1" and node not in unreachable
     }
-    return put_together("node-1", records["node-1"], Gathered(answers, unreachable), summary, ended_ms)
+    return merge_report("node-1", records["node-1"], FanoutResult(answers, unreachable), summary, ended_ms)
 
 
 def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
@@ -196,26 +203,32 @@ def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
         start_ms + 20,
         start_ms + (last_step_seconds if step else 30) * 1000,
         30.0,
-        reasons.STEADY_STATE if is_interrupted else "",
+        reasons.STEADY_STATE_BREACHED if is_interrupted else "",
         ({"touched": touched, "requests": 1500},),
     )
 
 
-def _node(node: str, record_request: AskedFor, ended_ms: int, broke: bool) -> TaskRecord:
+def _node_record(node: str, record_request: TaskWithRuns, ended_ms: int, broke: bool) -> TaskRecord:
     rng = random.Random(node)
     seconds = range(START_MS - 60_000, ended_ms, 1000)
-    traffic = [_second(rng, at, broke) for at in seconds if node != "node-3"]
+    traffic = [_traffic_second(rng, at, broke) for at in seconds if node != "node-3"]
     samples = [
-        Sent(record_request.task.id, ProbeSource(0), Reading(second.at_ms + 2000, ((second.requests, second.failed),)))
+        TaskSample(
+            record_request.task.id,
+            ProbeSource(0),
+            ProbeSample(second.at_ms + 2000, ((second.requests, second.failed),)),
+        )
         for second in traffic
         if record_request.task.orchestration.steady_state
     ]
     if node == "node-3" and record_request.task.orchestration.steady_state:
-        samples += [Sent(record_request.task.id, ProbeSource(1), sample) for sample in _answers(seconds, broke)]
-    return record(node, "0.2.0", record_request, ended_ms, samples, traffic)
+        samples += [
+            TaskSample(record_request.task.id, ProbeSource(1), sample) for sample in _probe_samples(seconds, broke)
+        ]
+    return build_record(node, "0.2.0", record_request, ended_ms, samples, traffic)
 
 
-def _second(rng: random.Random, at_ms: int, broke: bool) -> Second:
+def _traffic_second(rng: random.Random, at_ms: int, broke: bool) -> TrafficSecond:
     elapsed_seconds = (at_ms - START_MS) / 1000
     slow = 0 <= elapsed_seconds < 30
     failing = broke and 30 <= elapsed_seconds < 42
@@ -224,17 +237,17 @@ def _second(rng: random.Random, at_ms: int, broke: bool) -> Second:
     failed = sum(rng.random() < 0.12 for _ in range(requests)) if failing else 0
     for _ in range(requests):
         latencies.add(rng.lognormvariate(3.2, 0.35) + (rng.uniform(250, 350) if slow else 0))
-    return Second(at_ms, requests, failed, msgspec.msgpack.encode(latencies.packed()))
+    return TrafficSecond(at_ms, requests, failed, msgspec.msgpack.encode(latencies.pack()))
 
 
-def _answers(seconds: Iterable[int], broke: bool) -> Iterable[Reading]:
+def _probe_samples(seconds: Iterable[int], broke: bool) -> Iterable[ProbeSample]:
     for at_ms in seconds:
         elapsed_seconds = (at_ms - START_MS) / 1000
         if elapsed_seconds < -4:
             continue
         if broke and elapsed_seconds in (35, 36):
-            yield Reading(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)))
+            yield ProbeSample(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)))
         elif elapsed_seconds == 50:
-            yield Reading(at_ms, ((0, 0),), RESOLVER_DOWN)
+            yield ProbeSample(at_ms, ((0, 0),), RESOLVER_DOWN)
         else:
-            yield Reading(at_ms, ((1, 0),))
+            yield ProbeSample(at_ms, ((1, 0),))

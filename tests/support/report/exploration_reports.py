@@ -7,13 +7,23 @@ from itertools import combinations
 from msgspec.structs import replace
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.for_people import experiment_for_people
+from raftchaos.model.for_people import redact_experiment
 from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.weak_spots import Arm, Cell, Doubt, Findings, Passing, Reach, State, Strain, WeakSpot
-from raftchaos.report.weak_spots import summary_of
+from raftchaos.model.weak_spots import (
+    ArmResult,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    LoadAmplification,
+    ProxyReach,
+    UndecidedReason,
+    WeakSpot,
+)
+from raftchaos.report.weak_spots import summarize_search
 from tests.support.report import experiment_reports
 
-SEARCH = """\
+EXPLORATION_DOCUMENT = """\
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: weak-spots}
@@ -30,10 +40,10 @@ spec:
 PRICES_DOWN, PRICES_SLOW, CATALOGUE_DOWN, CATALOGUE_SLOW, STOCK_DOWN, STOCK_SLOW, MAIL_DOWN, _, REDIS_DOWN = range(9)
 
 
-def spot(*faults: int, late: bool = False) -> WeakSpot:
+def weak_spot(*faults: int, late: bool = False) -> WeakSpot:
     """Return a weak spot that was confirmed with 19 requests in each arm."""
-    subset_arms = [Arm(subset, 19, 0, 0, 700.0) for subset in combinations(faults, len(faults) - 1)]
-    return WeakSpot(faults, ("GET /checkout",), (Arm(faults, 19, 18, 18 * late, 1400.0), *subset_arms), 20.0)
+    subset_arms = [ArmResult(subset, 19, 0, 0, 700.0) for subset in combinations(faults, len(faults) - 1)]
+    return WeakSpot(faults, ("GET /checkout",), (ArmResult(faults, 19, 18, 18 * late, 1400.0), *subset_arms), 20.0)
 
 
 FINDINGS = Findings(
@@ -42,33 +52,33 @@ FINDINGS = Findings(
     participants=16_500,
     failed=143,
     weak_spots=(
-        spot(STOCK_DOWN),
-        spot(PRICES_DOWN, CATALOGUE_DOWN),
-        spot(PRICES_SLOW, CATALOGUE_SLOW, late=True),
-        spot(PRICES_DOWN, STOCK_SLOW, REDIS_DOWN),
+        weak_spot(STOCK_DOWN),
+        weak_spot(PRICES_DOWN, CATALOGUE_DOWN),
+        weak_spot(PRICES_SLOW, CATALOGUE_SLOW, late=True),
+        weak_spot(PRICES_DOWN, STOCK_SLOW, REDIS_DOWN),
     ),
     cells=(
-        Cell((PRICES_DOWN,), State.HELD, 150, 0),
-        Cell((PRICES_DOWN, STOCK_SLOW), State.HELD, 150, 1),
-        Cell((PRICES_SLOW, STOCK_SLOW), State.UNDECIDED, 31, 0, Doubt.RARE),
-        Cell((CATALOGUE_DOWN, STOCK_SLOW), State.UNDECIDED, 500, 0, Doubt.ERROR_TEXT),
-        Cell((CATALOGUE_SLOW, STOCK_SLOW), State.SUSPECTED, 12, 4),
-        Cell((PRICES_DOWN, CATALOGUE_SLOW), State.NEVER_TOGETHER, 0, 0),
-        Cell((MAIL_DOWN,), State.UNDECIDED, 0, 0, Doubt.RARE),
+        FaultSetResult((PRICES_DOWN,), FaultSetState.HELD, 150, 0),
+        FaultSetResult((PRICES_DOWN, STOCK_SLOW), FaultSetState.HELD, 150, 1),
+        FaultSetResult((PRICES_SLOW, STOCK_SLOW), FaultSetState.UNDECIDED, 31, 0, UndecidedReason.RARE),
+        FaultSetResult((CATALOGUE_DOWN, STOCK_SLOW), FaultSetState.UNDECIDED, 500, 0, UndecidedReason.ERROR_TEXT),
+        FaultSetResult((CATALOGUE_SLOW, STOCK_SLOW), FaultSetState.SUSPECTED, 12, 4),
+        FaultSetResult((PRICES_DOWN, CATALOGUE_SLOW), FaultSetState.NEVER_TOGETHER, 0, 0),
+        FaultSetResult((MAIL_DOWN,), FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE),
     ),
     reach=(
-        *(Reach(proxy, Passing.ARRIVES, 900, 45) for proxy in ("prices", "catalogue", "stock")),
-        Reach("mail", Passing.DROPPED, 900, 0),
-        Reach("redis", Passing.NOT_HTTP, 0, 0),
+        *(ProxyReach(proxy, HeaderPropagation.ARRIVES, 900, 45) for proxy in ("prices", "catalogue", "stock")),
+        ProxyReach("mail", HeaderPropagation.DROPPED, 900, 0),
+        ProxyReach("redis", HeaderPropagation.NOT_HTTP, 0, 0),
     ),
-    strains=(Strain(STOCK_DOWN, 2.0, 18.0, 1.0), Strain(STOCK_SLOW, 1.0, 1.0, 14.2)),
+    strains=(LoadAmplification(STOCK_DOWN, 2.0, 18.0, 1.0), LoadAmplification(STOCK_SLOW, 1.0, 1.0, 14.2)),
     remaining_seconds=170.0,
 )
 
 
-def searched(findings: Findings = FINDINGS, document: str = SEARCH) -> TaskReport:
+def exploration_report(findings: Findings = FINDINGS, document: str = EXPLORATION_DOCUMENT) -> TaskReport:
     """Return the report of the exploration in a document, with the given findings."""
     (experiment,) = resolve(load_documents(document, "search.yaml"))
-    report = experiment_reports.failed()
+    report = experiment_reports.failed_report()
     task = replace(report.task, exploration=experiment.explore, findings=findings)
-    return replace(report, task=task, experiment=experiment_for_people(experiment), search=summary_of(task))
+    return replace(report, task=task, experiment=redact_experiment(experiment), search=summarize_search(task))

@@ -13,21 +13,21 @@ from aiohttp import web
 
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.probes.asking import Allowed
-from raftchaos.probes.serving import question_of, reading
+from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.serving import create_prober, run_probe_once
 
-Answer = Callable[[dict[str, Any]], Awaitable[web.StreamResponse]]
+Responder = Callable[[dict[str, Any]], Awaitable[web.StreamResponse]]
 
 
-async def fine(body: dict[str, Any]) -> web.StreamResponse:
+async def respond_ok(body: dict[str, Any]) -> web.StreamResponse:
     """Accept the notification."""
     return web.Response()
 
 
-class Receiver:
+class NotificationReceiver:
     """A server on the loopback interface that records every request."""
 
-    def __init__(self, answer: Answer = fine, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, answer: Responder = respond_ok, tls: ssl.SSLContext | None = None) -> None:
         self.answer = answer
         self.got: list[tuple[dict[str, str], bytes]] = []
         self._tls = tls
@@ -69,9 +69,9 @@ class Receiver:
         return [json.loads(data) for _, data in self.got]
 
 
-async def ask(probe: ResolvedProbe) -> ProbeFailure | None:
+async def run_probe(probe: ResolvedProbe) -> ProbeFailure | None:
     """Run a probe in the test's process. A real peer runs it in an unprivileged process."""
-    return (await reading("", probe, question_of(probe, Allowed()))).failure
+    return (await run_probe_once("", probe, create_prober(probe, ProbePolicy()))).failure
 
 
 def secret_file(folder: Path, text: str, name: str = "secret") -> str:

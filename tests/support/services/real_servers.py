@@ -24,7 +24,7 @@ from tests.support.processes.cluster_driver import wait_until
 
 
 @contextlib.contextmanager
-def running(folder: Path, port: int, *command: str) -> Iterator[str]:
+def running_server(folder: Path, port: int, *command: str) -> Iterator[str]:
     """Run a server for the duration of the block, and yield its address once it listens on `port`."""
     program = shutil.which(command[0])
     if program is None:
@@ -57,7 +57,7 @@ def nginx(folder: Path, port: int, http: str) -> Iterator[str]:
             fastcgi_temp_path {folder}/f; uwsgi_temp_path {folder}/u; scgi_temp_path {folder}/s;
             {http}
         }}""")
-    with running(folder, port, "nginx", "-p", str(folder), "-c", "nginx.conf") as address:
+    with running_server(folder, port, "nginx", "-p", str(folder), "-c", "nginx.conf") as address:
         yield address
 
 
@@ -65,7 +65,7 @@ def nginx(folder: Path, port: int, http: str) -> Iterator[str]:
 def redis(folder: Path) -> Iterator[int]:
     """Run Redis without persistence, and yield its port."""
     port = free_port()
-    with running(folder, port, "redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""):
+    with running_server(folder, port, "redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""):
         yield port
 
 
@@ -112,7 +112,7 @@ def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] =
             copy.chmod(0o600)
             os.chown(copy, rules.stat().st_uid, rules.stat().st_gid)
         options.append(f"--ssl={'on' if tls else 'off'}")
-        with running(folder, port, *switch_user, str(bin_directories[-1] / "postgres"), *data_option, *options):
+        with running_server(folder, port, *switch_user, str(bin_directories[-1] / "postgres"), *data_option, *options):
             yield port
     finally:
         shutil.rmtree(folder)
@@ -141,11 +141,11 @@ def mariadb(folder: Path) -> Iterator[int]:
         "--bind-address=127.0.0.1",
         f"--socket={folder}/mariadb.sock",
     ]
-    with running(folder, port, "mariadbd", "--no-defaults", *options, "--innodb-flush-log-at-trx-commit=0"):
+    with running_server(folder, port, "mariadbd", "--no-defaults", *options, "--innodb-flush-log-at-trx-commit=0"):
         yield port
 
 
-class Kept(ABC):
+class PersistentClient(ABC):
     """A client that keeps its connection like a pool does, and reconnects only after a failure."""
 
     def __init__(self, port: int, timeout: float) -> None:
@@ -177,32 +177,32 @@ class Kept(ABC):
         """Send one request and read its response. Raise `OSError` if that fails."""
 
 
-class Redis(Kept):
+class RedisClient(PersistentClient):
     """A Redis client that increments the counter `visits`."""
 
     def _exchange(self, server: socket.socket) -> None:
         server.sendall(b"*2\r\n$4\r\nINCR\r\n$6\r\nvisits\r\n")
-        _expect(server, b"\r\n")
+        _read_until(server, b"\r\n")
 
 
-class Postgres(Kept):
+class PostgresClient(PersistentClient):
     """A PostgreSQL client that sends a statement which needs write access."""
 
     def _greet(self, server: socket.socket) -> None:
         startup_parameters = b"user\0shop\0database\0postgres\0\0"
         server.sendall(struct.pack(">ii", 8 + len(startup_parameters), 196608) + startup_parameters)
-        _expect(server, _READY)
+        _read_until(server, _READY_FOR_QUERY)
 
     def _exchange(self, server: socket.socket) -> None:
         query = b"CREATE TABLE IF NOT EXISTS visits ()\0"
         server.sendall(b"Q" + struct.pack(">i", 4 + len(query)) + query)
-        _expect(server, _READY)
+        _read_until(server, _READY_FOR_QUERY)
 
 
-_READY = b"Z\0\0\0\5I"
+_READY_FOR_QUERY = b"Z\0\0\0\5I"
 
 
-def _expect(server: socket.socket, end: bytes) -> None:
+def _read_until(server: socket.socket, end: bytes) -> None:
     data = b""
     while not data.endswith(end):
         chunk = server.recv(4096)

@@ -12,7 +12,7 @@ import redis
 
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.services.real_servers import running
+from tests.support.services.real_servers import running_server
 
 LOOPBACK = "127.0.0.1"
 
@@ -22,7 +22,7 @@ def start_redis(stack: contextlib.ExitStack, folder: Path, *options: str) -> red
     port = free_port()
     own_options = ["--port", str(port), "--bind", LOOPBACK, "--dbfilename", f"{port}.rdb"]
     stack.enter_context(
-        running(folder, port, "redis-server", *(option.format(port) for option in options), *own_options)
+        running_server(folder, port, "redis-server", *(option.format(port) for option in options), *own_options)
     )
     return stack.enter_context(redis.Redis(LOOPBACK, port, decode_responses=True, protocol=2))
 

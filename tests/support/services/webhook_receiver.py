@@ -12,10 +12,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-KEY = "0123456789abcdef0123456789abcdef"
+SIGNING_KEY = "0123456789abcdef0123456789abcdef"
 
 
-class Hook:
+class WebhookReceiver:
     """A webhook endpoint. It calls `before` for each notification, and responds with the status that it returns."""
 
     def __init__(self) -> None:
@@ -43,7 +43,9 @@ class Hook:
         headers, body = self.got.get(timeout=seconds)
         if "Raftchaos-Signature" in headers:
             parts = dict(part.split("=", 1) for part in headers["Raftchaos-Signature"].split(","))
-            expected_signature = hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
+            expected_signature = hmac.new(
+                SIGNING_KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256
+            ).hexdigest()
             assert parts["v1"] == expected_signature
         return headers, json.loads(body)
 
@@ -53,7 +55,7 @@ class Hook:
         self._thread.join()
 
 
-def private(path: Path, text: str) -> str:
+def write_private_file(path: Path, text: str) -> str:
     """Create a file that only its owner can read, and return its path."""
     path.touch(mode=0o600)
     path.write_text(text)

@@ -7,14 +7,14 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from raftchaos.identity.certificates import Authority, key_bytes, new_key, pem_of, request_for
+from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, key_to_pem, new_key
 from raftchaos.identity.subjects import PEER, Subject
 
 CLUSTER = "c" * 32
 
 
 def issue(
-    authority: Authority,
+    authority: CertificateAuthority,
     name: str,
     *,
     kind: str = PEER,
@@ -33,13 +33,13 @@ def issue(
     key = new_key()
     subject = Subject(cluster, kind, (name,), (directory or f"d-{name}") if kind == PEER else token or "0" * 16)
     issued_at = time.time() if now is None else now
-    return key, authority.sign(request_for(key, name), subject, hosts=[], now=issued_at, seconds=seconds)
+    return key, authority.sign(create_csr(key, name), subject, hosts=[], now=issued_at, seconds=seconds)
 
 
-def peer_files(folder: Path, authority: Authority, name: str, **more: object) -> tuple[bytes, Path]:
+def peer_files(folder: Path, authority: CertificateAuthority, name: str, **more: object) -> tuple[bytes, Path]:
     """Write a peer's key and chain to one file in `folder`. Return the CA certificate as PEM, and the file."""
     folder.mkdir(exist_ok=True)
     key, chain = issue(authority, name, **more)  # type: ignore[arg-type]
     file = folder / "peer.pem"
-    file.write_bytes(key_bytes(key) + chain)
-    return pem_of(authority.certificate), file
+    file.write_bytes(key_to_pem(key) + chain)
+    return certificate_to_pem(authority.certificate), file

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from raftchaos.config import PeerSettings, peer_settings
-from raftchaos.identity.certificates import pem_of
+from raftchaos.identity.certificates import certificate_to_pem
 from raftchaos.peer.identity import PeerIdentity
 
 CLUSTER = "c" * 32
 NOW = 1_800_000_000.0
 
 
-class Wall:
+class FakeWallClock:
     """A clock that a test sets."""
 
     def __init__(self) -> None:
@@ -29,19 +29,21 @@ def settings(folder: Path, name: str, **flags: object) -> PeerSettings:
     return peer_settings({"name": name, "data-dir": str(folder / name), **flags})
 
 
-def peer(folder: Path, name: str, clock: Wall | None = None, directory: str = "", **flags: object) -> PeerIdentity:
+def peer(
+    folder: Path, name: str, clock: FakeWallClock | None = None, directory: str = "", **flags: object
+) -> PeerIdentity:
     """Return a peer's identity in `folder`. The default ID of its data directory is its name, zero-padded."""
     resolved_settings = settings(folder, name, **flags)
     resolved_settings.data_dir.mkdir(mode=0o700, exist_ok=True)
     return PeerIdentity(
-        resolved_settings, resolved_settings.data_dir, directory or name.ljust(32, "0"), clock or Wall()
+        resolved_settings, resolved_settings.data_dir, directory or name.ljust(32, "0"), clock or FakeWallClock()
     )  # type: ignore[arg-type]
 
 
-def founder(folder: Path, name: str = "a", clock: Wall | None = None) -> PeerIdentity:
+def founder(folder: Path, name: str = "a", clock: FakeWallClock | None = None) -> PeerIdentity:
     """Return the identity of a peer that has created a new cluster."""
     identity = peer(folder, name, clock)
-    identity.found(CLUSTER)
+    identity.found_cluster(CLUSTER)
     return identity
 
 
@@ -49,13 +51,15 @@ def certify(signer: PeerIdentity, whom: PeerIdentity, name: str = "", directory:
     """Sign a certificate request with the CA key of `signer`. The default request is that of `whom`."""
     authority = signer.signer()
     assert authority is not None
-    return signer.sign(authority, request or whom.request(), name or whom.name, directory or whom.directory_id, [])
+    return signer.sign(
+        authority, request or whom.certificate_request(), name or whom.name, directory or whom.directory_id, []
+    )
 
 
-def let_in(signer: PeerIdentity, whom: PeerIdentity) -> None:
+def join_cluster(signer: PeerIdentity, whom: PeerIdentity) -> None:
     """Make `whom` join the cluster of `signer`."""
-    whom.joined(CLUSTER, certify(signer, whom), authorities_of(signer))
+    whom.accept_join(CLUSTER, certify(signer, whom), authorities_of(signer))
 
 
 def authorities_of(signer: PeerIdentity) -> str:
-    return b"".join(map(pem_of, signer.folder.authorities())).decode()
+    return b"".join(map(certificate_to_pem, signer.folder.authorities())).decode()

@@ -19,13 +19,13 @@ DIFFERENT = sys.argv[1]
 if DIFFERENT == "snapshot":
     limits.LOG_ENTRIES_BEFORE_SNAPSHOT = 4  # type: ignore[misc]
 
-from raftchaos.agent.this_peer import ThisPeer  # noqa: E402 - after the version and the limits
+from raftchaos.agent.this_peer import PeerContext  # noqa: E402 - after the version and the limits
 from raftchaos.cli.main import main  # noqa: E402
 from raftchaos.core import answers, commands, releases, snapshot  # noqa: E402
-from raftchaos.core.answers import Answer  # noqa: E402
+from raftchaos.core.answers import CommandResult  # noqa: E402
 from raftchaos.core.applying import apply  # noqa: E402
-from raftchaos.core.applying.draft import Draft  # noqa: E402
-from raftchaos.core.interfaces import Outcome  # noqa: E402
+from raftchaos.core.applying.draft import Transaction  # noqa: E402
+from raftchaos.core.interfaces import ProposalResult  # noqa: E402
 
 
 class NoteNode(commands.Command, frozen=True):
@@ -36,17 +36,17 @@ class NoteNode(commands.Command, frozen=True):
     note: str
 
 
-def note_node(draft: Draft, command: NoteNode) -> Answer:
+def note_node(draft: Transaction, command: NoteNode) -> CommandResult:
     """What it does to the state."""
     node = draft.nodes[command.name]
     draft.nodes.put(node.name, replace(node, labels={**node.labels, "note": command.note}))
     return answers.ok()
 
 
-write = ThisPeer.write
+write = PeerContext.write
 
 
-async def note_and_drain(self: ThisPeer, command: commands.Command, request_id: str = "") -> Outcome:
+async def note_and_drain(self: PeerContext, command: commands.Command, request_id: str = "") -> ProposalResult:
     """Draining as the next release does it."""
     if isinstance(command, commands.DrainNode):
         await write(self, NoteNode(command.name, f"drained-by-{self.name}"))
@@ -55,7 +55,7 @@ async def note_and_drain(self: ThisPeer, command: commands.Command, request_id: 
 
 commands.KINDS[NoteNode.kind] = NoteNode
 apply.HANDLERS[NoteNode] = note_node
-ThisPeer.write = note_and_drain  # type: ignore[method-assign]
+PeerContext.write = note_and_drain  # type: ignore[method-assign]
 if DIFFERENT == "hasty":
     releases.check = lambda *_: None
 if DIFFERENT == "snapshot":

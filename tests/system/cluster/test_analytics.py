@@ -19,15 +19,15 @@ from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,
     Shop,
+    command_line_of,
     orchestration,
     wait_until,
-    words_of,
 )
 
 
 def analysts(peer: PeerProcess) -> list[psutil.Process]:
     """The analyst processes of a peer."""
-    return [child for child in peer.children() if "raftchaos.analytics.analyst" in words_of(child)]
+    return [child for child in peer.children() if "raftchaos.analytics.analyst" in command_line_of(child)]
 
 
 def asked(peer: PeerProcess, what: str) -> Any:

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from raftchaos.address import parse_address
-from raftchaos.identity.local import pid_of
+from raftchaos.identity.local import find_peer_pid
 from raftchaos.subprocesses.launch import free_port
-from tests.support.processes.cluster_driver import call, orchestration, wait_until
-from tests.support.services.real_servers import redis, running
+from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
+from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
 
@@ -71,7 +71,7 @@ def test_a_peer_starts_once_stays_and_ends_as_it_is_told(laptop: Laptop) -> None
     wrong = laptop.type(f"raftchaos status --peer {laptop.settings['raft-listen']} 2>&1", code=3)
     assert re.search(r"your peer is at (\S+): `raftchaos status --peer \1`$", wrong), wrong
     assert "started" not in laptop.type(f"{RUN} --wait 2>&1", code=4)
-    assert call(laptop.api, "GET", "/api/v1/faults/active")["faults"] == []
+    assert call_api(laptop.api, "GET", "/api/v1/faults/active")["faults"] == []
     laptop.write(proxies=[{**laptop.settings["proxies"][0], "upstream": "127.0.0.1:2"}])  # a project of the same name
     said = laptop.type(f"{RUN} 2>&1", code=5)
     assert "is running with proxies that differ from chaos/peer.yaml" in said
@@ -97,19 +97,19 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
         laptop.write()
         for address, missing in ((proxy["upstream"], True), (proxy["listen"], False)):
             program = (sys.executable, "-c", REDIS_BACKED_SERVICE, str(port), address.rpartition(":")[2])
-            with running(laptop.folder, port, *program):
+            with running_server(laptop.folder, port, *program):
                 assert told in laptop.type(f"{RUN} --dry-run 2>&1")
                 said = laptop.type(f"{RUN} --wait 2>&1; true")
                 assert (told in said.partition("slow: shop")[0]) is missing, said
                 assert (f"{told} {proxy['upstream']}, then run it again: `{RUN} --wait" in said) is missing, said
                 for when in ("before", "during"):
                     assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", said), said
-        with running(
+        with running_server(
             laptop.folder, port, sys.executable, "-c", REDIS_BACKED_SERVICE, str(port), str(database)
         ):  # it has left again
             last = laptop.type(f"{RUN} --wait 2>&1", code=4).splitlines()[-1]
         assert f"point your service at {proxy['listen']} instead of" in last
-        laptop.type(f"kill {pid_of(laptop.settings['listen'])}")
+        laptop.type(f"kill {find_peer_pid(laptop.settings['listen'])}")
         log = laptop.folder / "state" / "raftchaos" / "shop" / "peer.log"
         wait_until(lambda: "shop has ended" in log.read_text(), 30, "the peer has ended")
         assert f"point your service at {proxy['upstream']} again" in log.read_text()

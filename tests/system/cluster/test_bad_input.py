@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call, orchestration
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call_api, orchestration
 
 GOOD = """
 apiVersion: raftchaos.io/v1
@@ -187,14 +187,14 @@ def test_the_api_takes_nothing_it_does_not_know(cluster: Cluster) -> None:
     port = cluster["node-1"].api
     for body in ([], "text", {"document": 3}, {}, {"document": orchestration("parallel", []), "surprise": 1}):
         with pytest.raises(ApiError) as error:
-            call(port, "POST", "/api/v1/tasks", body)
+            call_api(port, "POST", "/api/v1/tasks", body)
         assert 400 <= error.value.status < 500, body
         assert error.value.body["code"], error.value.body
     with pytest.raises(ApiError) as unknown:
-        call(port, "GET", "/api/v1/nothing")
+        call_api(port, "GET", "/api/v1/nothing")
     assert unknown.value.status == 404
     with pytest.raises(ApiError) as large:
-        call(port, "POST", "/api/v1/tasks", {"document": {"x": "y" * 400_000}})
+        call_api(port, "POST", "/api/v1/tasks", {"document": {"x": "y" * 400_000}})
     assert large.value.status in (413, 422)
 
 

@@ -20,7 +20,7 @@ from tests.support.processes.cluster_driver import (
     Shop,
     orchestration,
     outage,
-    raftchaos,
+    run_raftchaos,
     wait_until,
 )
 from tests.support.processes.http_traffic import Sampler
@@ -30,7 +30,7 @@ FULL_DISK_MIB = 96  # enough not to count as nearly full at the start
 
 def done(*words: str) -> dict[str, Any]:
     """What a command that succeeds tells programs."""
-    ended = raftchaos(*words, "-o", "json")
+    ended = run_raftchaos(*words, "-o", "json")
     assert ended.returncode == 0, ended.stderr
     told: dict[str, Any] = json.loads(ended.stdout)
     return told
@@ -56,18 +56,18 @@ def test_a_survivor_goes_on_alone(cluster: Cluster, shop: Shop) -> None:
     for peer in lost:
         peer.end()
     words = ("node", "force-new-cluster", "--data-dir", str(survivor.data))
-    running = raftchaos(*words, "--yes-i-understand")
+    running = run_raftchaos(*words, "--yes-i-understand")
     assert running.returncode == 5, running.stderr
     assert "in use" in running.stderr
     before = survivor.status()
     assert survivor.stop() == 0, survivor.output()
 
-    declined = raftchaos(*words, given="n\n")
+    declined = run_raftchaos(*words, given="n\n")
     assert (declined.returncode, "nothing was changed" in declined.stderr) == (5, True), declined.stderr
     assert "lost for good" in declined.stderr
-    mistyped = raftchaos(*words, given="y\nnode-1\n")
+    mistyped = run_raftchaos(*words, given="y\nnode-1\n")
     assert mistyped.returncode == 5, mistyped.stderr
-    agreed = raftchaos(*words, given="y\nnode-3\n")
+    agreed = run_raftchaos(*words, given="y\nnode-3\n")
     assert agreed.returncode == 0, agreed.stderr
 
     survivor.start()
@@ -93,7 +93,7 @@ def _old_members_are_refused_and_new_ones_join(cluster: Cluster, shop: Shop, sur
     address = f"127.0.0.1:{survivor.api}"
     for name in ("node-1", "node-2"):
         wait_until(lambda name=name: _failed(survivor, name), 20, f"{name} is failed")
-        assert raftchaos("node", "remove", name, "--peer", address).returncode == 0
+        assert run_raftchaos("node", "remove", name, "--peer", address).returncode == 0
     assert "node-3" not in old.status()["quorum"]["reachable"]
     assert [node["name"] for node in survivor.get("/api/v1/nodes")["nodes"]] == ["node-3"]
     old.end()
@@ -115,14 +115,14 @@ def _failed(peer: PeerProcess, name: str) -> bool:
 def test_a_cluster_is_restored_from_a_backup(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
     shop.start(3)
     leader = cluster.leader()
-    follower = next(peer for peer in cluster.running() if peer is not leader)
+    follower = next(peer for peer in cluster.is_valid() if peer is not leader)
     task = experiment(cluster, leader)
     long = cluster.submit(orchestration("parallel", [outage("long", 300)]), leader)
     wait_until(lambda: leader.get(f"/api/v1/tasks/{long}")["status"] == "running", 10, "the long task runs")
     file = tmp_path / "cluster.backup"
     told = done("backup", str(file), "--strong", "--peer", f"127.0.0.1:{follower.api}")
     assert told["bytes"] == file.stat().st_size
-    again = raftchaos("backup", str(file), "--peer", f"127.0.0.1:{follower.api}")
+    again = run_raftchaos("backup", str(file), "--peer", f"127.0.0.1:{follower.api}")
     assert again.returncode == 5, "a backup is never overwritten"
     cluster.end()
 
@@ -131,7 +131,7 @@ def test_a_cluster_is_restored_from_a_backup(cluster: Cluster, shop: Shop, tmp_p
     restored = done("restore", str(file), *words)
     assert restored["tasksEnded"] == [long]
     assert restored["nodesDropped"] == ["node-1", "node-2", "node-3"]
-    assert raftchaos("restore", str(file), *words).returncode == 5, "a used folder is refused"
+    assert run_raftchaos("restore", str(file), *words).returncode == 5, "a used folder is refused"
     new.start()
     wait_until(new.ready, 20, f"the restored peer is ready\n{new.output()}")
     assert new.status()["cluster"] == restored["cluster"] != told["cluster"]
@@ -155,7 +155,7 @@ def test_a_damaged_backup_is_refused(cluster: Cluster, tmp_path: Path) -> None:
     flipped[len(whole) // 2] ^= 1
     for damaged in (whole[:-1], flipped, b"what?"):
         file.write_bytes(damaged)
-        refused = raftchaos("restore", str(file), "--data-dir", str(tmp_path / "new"), "--name", "new")
+        refused = run_raftchaos("restore", str(file), "--data-dir", str(tmp_path / "new"), "--name", "new")
         assert refused.returncode == 5, refused.stderr
         assert str(file) in refused.stderr
         assert not (tmp_path / "new").exists()
@@ -189,7 +189,7 @@ def test_a_peer_whose_disk_is_nearly_full_is_degraded_and_one_whose_disk_is_full
     with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
         while True:
             file.write(bytes(64))
-    ids = [_submit(other, number) for number in range(200) if peer in cluster.running()]
+    ids = [_submit(other, number) for number in range(200) if peer in cluster.is_valid()]
     assert peer.wait_exit() == 5, peer.output()
     said = peer.output()
     assert f"{peer.data}" in said

@@ -17,11 +17,11 @@ import yaml
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, shell_commands
-from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
+from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import probe
-from tests.support.services.real_servers import redis, running
+from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
 
@@ -83,7 +83,7 @@ def own_service(terminal: UserTerminal, folder: Path) -> None:
     port = free_port()
     program = (sys.executable, "-c", REDIS_BACKED_SERVICE, str(port))
     with redis(folder) as database:
-        with running(folder, port, *program, str(database)):
+        with running_server(folder, port, *program, str(database)):
             assert probe(port)[2] == 200  # so it is connected
             said = typed(terminal, init, f"127.0.0.1:{port}", f"redis=127.0.0.1:{database}", "", "")
         assert re.search(rf"1 +127\.0\.0\.1:{database} +Redis +your service is connected", said), said
@@ -97,7 +97,7 @@ def own_service(terminal: UserTerminal, folder: Path) -> None:
         file.write_text(json.dumps({**settings, **ports}))  # the usual ones belong to whoever works on this machine
 
         assert f"redis is at {proxy['listen']}" in terminal.type(f"{start} 2>&1")
-        with running(folder, port, *program, proxy["listen"].rpartition(":")[2]):
+        with running_server(folder, port, *program, proxy["listen"].rpartition(":")[2]):
             wait_until(lambda: probe(port)[2] == 200, 20, "the service answers through the proxy")
             assert "verdict passed" in terminal.type(slow)
             failed = terminal.type(slow.replace("slow", "down"), code=1)
@@ -116,7 +116,7 @@ def test_doctor_takes_a_running_peer_for_no_obstacle(terminal: UserTerminal, raf
 
 @pytest.fixture
 def two_hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
-    require(not lacking(), lacking())
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
     made = TwoHosts()
     yield made
     made.close()

@@ -61,10 +61,10 @@ def test_nonsense_on_the_raft_port_changes_nothing(cluster: Cluster, tmp_path: P
         with socket.create_connection(("127.0.0.1", victim.raft), timeout=5) as sock:
             addresses.append(f"127.0.0.1:{sock.getsockname()[1]}")
             sock.sendall(payload)
-            assert closed(sock, limits.HANDSHAKE * 3), what
+            assert closed(sock, limits.HANDSHAKE_TIMEOUT * 3), what
     with socket.create_connection(("127.0.0.1", victim.raft), timeout=5) as silent:
         addresses.append(f"127.0.0.1:{silent.getsockname()[1]}")
-        assert closed(silent, limits.HANDSHAKE * 3), "a silent connection is closed"
+        assert closed(silent, limits.HANDSHAKE_TIMEOUT * 3), "a silent connection is closed"
     assert not marker.exists()
     assert view(victim) == before
     said = victim.output().splitlines()
@@ -75,7 +75,9 @@ def test_nonsense_on_the_raft_port_changes_nothing(cluster: Cluster, tmp_path: P
 def test_many_silent_connections_do_not_keep_peers_out(cluster: Cluster) -> None:
     cluster.start(2)
     victim = cluster.leader()
-    crowd = [socket.create_connection(("127.0.0.1", victim.raft), timeout=5) for _ in range(limits.HANDSHAKES_OPEN * 2)]
+    crowd = [
+        socket.create_connection(("127.0.0.1", victim.raft), timeout=5) for _ in range(limits.MAX_OPEN_HANDSHAKES * 2)
+    ]
     try:
         began = time.monotonic()
         cluster.add("node-3", victim)

@@ -26,7 +26,7 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.proxy.process_driver import spare_ports
 from tests.support.services.containerd import Containerd, container
 from tests.support.services.kafka_cluster import KAFKA_CLIENT_OPTIONS, MockKafkaCluster, brokers
-from tests.support.services.real_servers import Postgres, Redis, nginx, postgres, redis
+from tests.support.services.real_servers import PostgresClient, RedisClient, nginx, postgres, redis
 from tests.support.services.redis_cluster import nodes, redis_port
 from tests.support.terminal import LONG_RUNNING_COMMANDS, UserTerminal, start_and_wait
 
@@ -109,7 +109,7 @@ def test_a_service_that_goes_on_without_redis(terminal: UserTerminal, tmp_path: 
     with redis(tmp_path) as port:
         terminal.ports["6379"] = str(port)
         with (
-            closing(Redis(int(terminal.ports["16379"]), 0.3)) as kept,
+            closing(RedisClient(int(terminal.ports["16379"]), 0.3)) as kept,
             service(terminal.ports["8080"], kept.ask, alone=200),
         ):
             assert "verdict passed" in followed(terminal, read_page("how-to/redis"))["no-cache"]
@@ -119,7 +119,7 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTer
     with postgres() as port:
         terminal.ports["5432"] = str(port)
         with (
-            closing(Postgres(int(terminal.ports["15432"]), 0.3)) as kept,
+            closing(PostgresClient(int(terminal.ports["15432"]), 0.3)) as kept,
             service(terminal.ports["8080"], kept.ask, alone=503),
         ):
             assert "verdict passed" in followed(terminal, read_page("how-to/postgresql"))["failover"]

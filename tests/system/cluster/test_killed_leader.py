@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.processes.http_traffic import Upstream
-from tests.support.services.webhook_receiver import Hook
+from tests.support.services.webhook_receiver import WebhookReceiver
 
 PLUGIN = {
     "inject": '#!/bin/sh\necho "$RAFTCHAOS_KEY" >> started\ntest ! -e broken\n',
@@ -30,7 +30,7 @@ class Trial:
     def __init__(self, cluster: Cluster, plugin: Path) -> None:
         self.cluster, self.plugin = cluster, plugin
         self.leader = cluster.leader()
-        others = [peer for peer in cluster.running() if peer is not self.leader]
+        others = [peer for peer in cluster.is_valid() if peer is not self.leader]
         self.one, self.both = others[0], {"names": [peer.name for peer in others]}
         (plugin / "started").write_text("")
 
@@ -66,7 +66,7 @@ class Trial:
         assert (view["status"], view["verdict"]) == ("completed", verdict), view
 
 
-class HeldHook(Hook):
+class HeldHook(WebhookReceiver):
     """A hook of an experiment. It answers once `answer` is set."""
 
     def __init__(self) -> None:
@@ -109,7 +109,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def trial(shared: Cluster) -> Trial:
     """All three are there, whatever the last test has left."""
     for peer in shared.peers.values():
-        if peer not in shared.running():
+        if peer not in shared.is_valid():
             peer.start(extra=shared.extra)
     shared.wait_ready()
     return Trial(shared, shared.root / "plugins" / "counted")

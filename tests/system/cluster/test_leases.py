@@ -10,13 +10,13 @@ from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,
     Shop,
+    command_line_of,
     orchestration,
     outage,
     wait_until,
-    words_of,
 )
 
-BOUND = limits.LEASE + limits.REVERT
+BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 """A fault is off by then (G1); a proxy fault ends with the lease itself."""
 
 
@@ -25,7 +25,7 @@ def fault_on(shop: Shop, name: str) -> bool:
 
 
 def frozen_peer_reverts(cluster: Cluster, shop: Shop, victim: PeerProcess) -> None:
-    others = [peer for peer in cluster.running() if peer is not victim]
+    others = [peer for peer in cluster.is_valid() if peer is not victim]
     task = cluster.submit(orchestration("parallel", [outage("one", 25, continueOnFailure=True)]), others[0])
     for name in shop.ports:
         wait_until(lambda name=name: fault_on(shop, name), 15, f"the fault is on at {name}")
@@ -56,13 +56,13 @@ def test_a_frozen_leader_reverts_its_fault_and_is_replaced(cluster: Cluster, sho
 def test_a_frozen_follower_reverts_its_fault(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    frozen_peer_reverts(cluster, shop, next(peer for peer in cluster.running() if peer is not leader))
+    frozen_peer_reverts(cluster, shop, next(peer for peer in cluster.is_valid() if peer is not leader))
 
 
 def test_a_killed_main_is_cleaned_up_after(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    victim = next(peer for peer in cluster.running() if peer is not leader)
+    victim = next(peer for peer in cluster.is_valid() if peer is not leader)
     cluster.submit(orchestration("parallel", [outage("one", 25, continueOnFailure=True)]), leader)
     wait_until(lambda: fault_on(shop, victim.name), 15, "the fault is on")
     victim.kill()
@@ -72,7 +72,7 @@ def test_a_killed_main_is_cleaned_up_after(cluster: Cluster, shop: Shop) -> None
 def test_killing_every_process_of_a_peer_leaves_nothing_after_its_restart(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    victim = next(peer for peer in cluster.running() if peer is not leader)
+    victim = next(peer for peer in cluster.is_valid() if peer is not leader)
     task = cluster.submit(orchestration("parallel", [outage("one", 12, continueOnFailure=True)]), leader)
     wait_until(lambda: fault_on(shop, victim.name), 15, "the fault is on")
     children = victim.children()
@@ -93,7 +93,9 @@ def test_a_killed_proxy_process_keeps_its_port_and_its_fault(cluster: Cluster, s
     shop.start(1)
     task = cluster.submit(orchestration("parallel", [outage("one", 12)]))
     wait_until(lambda: fault_on(shop, "node-1"), 15, "the fault is on")
-    proxy = next(child for child in cluster["node-1"].children() if "raftchaos.proxy" in " ".join(words_of(child)))
+    proxy = next(
+        child for child in cluster["node-1"].children() if "raftchaos.proxy" in " ".join(command_line_of(child))
+    )
     proxy.kill()
     wait_until(lambda: fault_on(shop, "node-1"), 10, "a new proxy process serves the fault on the same port")
     view = cluster.wait_task(task, 30)
@@ -104,7 +106,7 @@ def test_a_killed_proxy_process_keeps_its_port_and_its_fault(cluster: Cluster, s
 def test_a_killed_reaper_is_replaced(cluster: Cluster, shop: Shop) -> None:
     shop.start(1)
     peer = cluster["node-1"]
-    reapers = lambda: [c for c in peer.children() if "raftchaos.faults.reaper" in words_of(c)]  # noqa: E731
+    reapers = lambda: [c for c in peer.children() if "raftchaos.faults.reaper" in command_line_of(c)]  # noqa: E731
     old = wait_until(reapers, 10, "a reaper runs")[0]
     old.kill()
     wait_until(lambda: [c for c in reapers() if c.pid != old.pid], 10, "another reaper runs")

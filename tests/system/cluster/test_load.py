@@ -54,7 +54,7 @@ def test_a_load_ends_when_main_is_frozen_or_dead(cluster: Cluster, shop: Shop) -
     cluster.start(1, shop.proxies)
     peer, upstream = cluster["node-1"], shop.upstream
     document = orchestration("parallel", [outage("errors", 300)], load=load(upstream.port))
-    for number, most in ((signal.SIGSTOP, limits.LEASE), (signal.SIGKILL, 0.0)):
+    for number, most in ((signal.SIGSTOP, limits.LEASE_SECONDS), (signal.SIGKILL, 0.0)):
         wait_until(lambda: cluster.submit(document), 60, "the node has a lease")
         begin = time.monotonic()
         wait_until(lambda begin=begin: last(upstream) > begin, 60, "the load is sent")

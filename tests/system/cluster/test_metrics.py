@@ -11,7 +11,14 @@ from typing import Final
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftchaos.telemetry.catalogue import METRICS
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, wait_until, words_of
+from tests.support.processes.cluster_driver import (
+    Cluster,
+    PeerProcess,
+    Shop,
+    command_line_of,
+    orchestration,
+    wait_until,
+)
 
 Samples = dict[str, dict[tuple[tuple[str, str], ...], float]]
 
@@ -94,7 +101,7 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
         },
     ]
     task = cluster.submit(orchestration("parallel", steps))
-    peers = cluster.running()
+    peers = cluster.is_valid()
     during = wait_until(
         lambda: (
             (seen := [scrape(peer) for peer in peers])
@@ -117,7 +124,7 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
     leader = cluster.leader()
     leader.kill()
     left = [peer for peer in peers if peer is not leader]
-    next(one for one in left[0].children() if "raftchaos.analytics.analyst" in words_of(one)).kill()
+    next(one for one in left[0].children() if "raftchaos.analytics.analyst" in command_line_of(one)).kill()
     wait_until(lambda: cluster.leader(among=left), 15, "another one leads")
     after = wait_until(
         lambda: (

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from tests.support.processes.cluster_driver import Cluster, Shop, injections, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, Shop, injection_counts, orchestration, outage, wait_until
 
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 REPEAT = 20 if os.environ.get("RAFTCHAOS_SOAK") else 1
@@ -81,7 +81,7 @@ def two_runs_at_once_follow_one_another(cluster: Cluster, shop: Shop) -> None:
         gaps = shop.gaps(name)
         # one proxy is never under two runs at once: they follow one another
         assert sum(end - begin for begin, end in gaps) > 2.4, gaps
-    assert max(injections(cluster).values()) == 1
+    assert max(injection_counts(cluster).values()) == 1
 
 
 @pytest.mark.timeout(300)
@@ -103,7 +103,7 @@ def test_each_mode_does_what_it_says(cluster: Cluster, shop: Shop) -> None:
 def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, mode: str, attempt: int) -> None:
     shop.start(3)
     leader = cluster.leader()
-    others = [peer for peer in cluster.running() if peer is not leader]
+    others = [peer for peer in cluster.is_valid() if peer is not leader]
     steps = [outage("one", 3, continueOnFailure=True), outage("two", 1.5, continueOnFailure=True)]
     task = cluster.submit(orchestration(mode, steps), others[0])
     wait_until(
@@ -115,7 +115,7 @@ def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, m
     view = cluster.wait_task(task, 60, others[0])
     assert view["status"] in ("completed", "failed"), view
     shop.wait_clean()
-    counts = injections(cluster)
+    counts = injection_counts(cluster)
     assert counts
     assert max(counts.values()) == 1, counts
     if mode == "sequential":

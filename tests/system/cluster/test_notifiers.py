@@ -9,31 +9,38 @@ from pathlib import Path
 import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, orchestration, outage, wait_until
-from tests.support.services.webhook_receiver import KEY, Hook, private
+from tests.support.services.webhook_receiver import SIGNING_KEY, WebhookReceiver, write_private_file
 
 
 @pytest.fixture
-def hook() -> Iterator[Hook]:
-    made = Hook()
+def hook() -> Iterator[WebhookReceiver]:
+    made = WebhookReceiver()
     yield made
     made.close()
 
 
 @pytest.fixture
-def chat() -> Iterator[Hook]:
-    made = Hook()
+def chat() -> Iterator[WebhookReceiver]:
+    made = WebhookReceiver()
     yield made
     made.close()
 
 
-def notifiers(folder: Path, hook: Hook, chat: Hook) -> list[dict[str, str]]:
+def notifiers(folder: Path, hook: WebhookReceiver, chat: WebhookReceiver) -> list[dict[str, str]]:
     return [
-        {"name": "pager", "type": "webhook", "url": hook.url, "secret-file": private(folder / "pager.key", KEY)},
-        {"name": "chat", "type": "slack", "url-file": private(folder / "chat.url", f"{chat.url}/SECRET\n")},
+        {
+            "name": "pager",
+            "type": "webhook",
+            "url": hook.url,
+            "secret-file": write_private_file(folder / "pager.key", SIGNING_KEY),
+        },
+        {"name": "chat", "type": "slack", "url-file": write_private_file(folder / "chat.url", f"{chat.url}/SECRET\n")},
     ]
 
 
-def test_a_leader_that_is_killed_between_delivery_and_record(tmp_path: Path, hook: Hook, chat: Hook) -> None:
+def test_a_leader_that_is_killed_between_delivery_and_record(
+    tmp_path: Path, hook: WebhookReceiver, chat: WebhookReceiver
+) -> None:
     cluster = Cluster(tmp_path, ("--log-format", "json"))
     cluster.config = {"notifiers": notifiers(tmp_path, hook, chat)}
     shop = Shop(cluster, Upstream())
@@ -56,7 +63,7 @@ def test_a_leader_that_is_killed_between_delivery_and_record(tmp_path: Path, hoo
             return 200
 
         hook.before = kill
-        other = next(peer for peer in cluster.running() if peer is not leader)
+        other = next(peer for peer in cluster.is_valid() if peer is not leader)
         other.post("/api/v1/halt", {"reason": "smoke", "id": "smoke"})
         first, again = hook.next(), hook.next()
         assert first[1] == again[1]
@@ -65,7 +72,7 @@ def test_a_leader_that_is_killed_between_delivery_and_record(tmp_path: Path, hoo
         wait_until(lambda: _metric(cluster, "raftchaos_notices_waiting") == 0, 20, "the next leader has told it")
         for peer in cluster.peers.values():
             text = peer.output()
-            assert KEY not in text
+            assert SIGNING_KEY not in text
             assert "SECRET" not in text
             lines = [json.loads(line) for line in text.splitlines() if line.startswith("{")]
             assert lines
@@ -78,6 +85,6 @@ def test_a_leader_that_is_killed_between_delivery_and_record(tmp_path: Path, hoo
 
 
 def _metric(cluster: Cluster, name: str) -> float:
-    text = cluster.running()[0].get("/metrics")
+    text = cluster.is_valid()[0].get("/metrics")
     line = next(line for line in text.splitlines() if line.startswith(f"{name} "))
     return float(line.split()[1])

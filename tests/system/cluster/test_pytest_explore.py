@@ -15,11 +15,11 @@ import grpc
 import pytest
 
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
-from raftchaos.testing.exploring import ExplorationFailed, Kind
+from raftchaos.testing.exploring import ExplorationFailed, ProxyFaultFactory
 from tests.support.processes.http_traffic import Upstream
 from tests.support.services.real_servers import redis
 
-DOWN: dict[str, Kind] = {"down": lambda proxy: proxy.http_error(status_code=503)}
+DOWN: dict[str, ProxyFaultFactory] = {"down": lambda proxy: proxy.http_error(status_code=503)}
 Opener = Callable[[str], Proxy]
 
 
@@ -131,7 +131,7 @@ def test_it_follows_fallbacks_as_deep_as_it_may(raftchaos: Chaos, web: Opener) -
     chain = [web(name) for name in "abc"]
     assert raftchaos.explore(lambda: get(*chain), faults=DOWN) == []
     assert raftchaos.explore(lambda: get(*chain), faults=DOWN, at_once=3, known=[["c.down", "a.down", "b.down"]]) == []
-    only_a: dict[str, Kind] = {"gone": lambda proxy: proxy.reset_peer() if proxy is chain[0] else None}
+    only_a: dict[str, ProxyFaultFactory] = {"gone": lambda proxy: proxy.reset_peer() if proxy is chain[0] else None}
     assert raftchaos.explore(lambda: get(*chain), faults=only_a, proxies=chain[:2]).held == [("a.gone",)]
     with pytest.raises(ValueError, match=r"found 'a\.dwon' in known, expected PROXY\.FAULT: one of a\.down"):
         raftchaos.explore(lambda: get(*chain), known=[["a.dwon"]])

@@ -19,10 +19,10 @@ import pytest
 
 from raftchaos import Client
 from raftchaos.errors import InjectionFailed, InvalidDocument, UsageError
-from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
-from raftchaos.subprocesses.launch import answers
+from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
+from raftchaos.subprocesses.launch import responds_ok
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
-from raftchaos.testing.shared_peer import joined
+from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import Upstream, probe
 from tests.support.services.real_servers import postgres, redis
@@ -122,7 +122,7 @@ def test_each_fault_of_proxies_is_a_method_with_its_parameters(web: Proxy) -> No
     for name in PROXY_FAULTS:
         assert name in dir(web)
         assert list(inspect.signature(getattr(web, name)).parameters) == list(
-            declared(name).parameters.__struct_fields__
+            proxy_fault_type(name).parameters.__struct_fields__
         )
 
 
@@ -214,12 +214,12 @@ def test_a_killed_process_takes_its_faults_with_it(suite: pytest.Pytester, other
         wait_until((suite.path / "hangs").exists, 90, "the fault is active")
         assert psutil.Process(victim.pid).status() == psutil.STATUS_STOPPED
         if others:
-            member = stack.enter_context(joined(suite.path / "temp" / "raftchaos"))
+            member = stack.enter_context(join_shared_peer(suite.path / "temp" / "raftchaos"))
         run.kill()
         run.wait(30)
         wait_until(lambda: psutil.Process(victim.pid).status() != psutil.STATUS_STOPPED, 30, "the victim goes on")
         if others:
-            assert answers(member.peer, "/readyz")
+            assert responds_ok(member.peer, "/readyz")
         else:
             wait_until(lambda: not left(suite.path), 30, "the peer has ended")
     assert left(suite.path) == []

@@ -50,7 +50,7 @@ def test_halt_works_without_a_quorum_and_reaches_the_log_later(cluster: Cluster,
     for name in ("node-2", "node-3"):
         cluster[name].start()
     cluster.wait_ready()
-    for peer in cluster.running():
+    for peer in cluster.is_valid():
         wait_until(lambda peer=peer: peer.status()["halted"], 10, f"{peer.name} knows of the halt")
         assert "enough" in str(peer.status()["halts"])
     assert cluster.wait_task(task, 20)["status"] == "halted"
@@ -58,7 +58,7 @@ def test_halt_works_without_a_quorum_and_reaches_the_log_later(cluster: Cluster,
         cluster.submit(orchestration("parallel", [outage("two", 1)]))
     assert refused.value.status == 409
     cluster["node-2"].post("/api/v1/resume")
-    for peer in cluster.running():
+    for peer in cluster.is_valid():
         wait_until(lambda peer=peer: not peer.status()["halted"], 10, f"{peer.name} has resumed")
     view = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("three", 1)])), 30)
     assert view["verdict"] == "observed", view
@@ -87,4 +87,4 @@ def test_a_peer_that_lost_the_quorum_reverts_by_itself(cluster: Cluster, shop: S
     began = time.monotonic()
     for name in shop.ports:
         wait_until(lambda name=name: shop.clean(name), 20, f"the fault is off at {name}")
-    assert time.monotonic() - began < (limits.LEASE + limits.REVERT) * 1.03 + 1.5
+    assert time.monotonic() - began < (limits.LEASE_SECONDS + limits.REVERT_BUDGET) * 1.03 + 1.5

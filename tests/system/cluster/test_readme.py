@@ -11,7 +11,7 @@ import re
 import pytest
 import yaml
 
-from raftchaos.subprocesses.launch import answers
+from raftchaos.subprocesses.launch import responds_ok
 from tests.support.doc_pages import fenced_block, page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
@@ -102,7 +102,7 @@ def test_the_settings_of_a_peer(terminal: UserTerminal) -> None:
     )
     terminal.start("raftchaos peer --config peer.yaml --data-dir data")
     address = terminal.here("127.0.0.1:7480")
-    wait_until(lambda: answers(address, "/readyz"), 30, "the peer is ready")
+    wait_until(lambda: responds_ok(address, "/readyz"), 30, "the peer is ready")
     wait_until(lambda: "zone=eu-1" in terminal.type("raftchaos node list"), 10, "it is registered")
     assert terminal.here("127.0.0.1:9101") in terminal.type("raftchaos proxy list")
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.support.processes.cluster_driver import Cluster, Shop, injections, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, Shop, injection_counts, orchestration, outage, wait_until
 
 
 def test_an_experiment_survives_its_leader(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    others = [peer for peer in cluster.running() if peer is not leader]
+    others = [peer for peer in cluster.is_valid() if peer is not leader]
     steps = [outage("first", 3, continueOnFailure=True), outage("second", 2, continueOnFailure=True)]
     task = cluster.submit(orchestration("parallel", steps), others[0])
     for name in shop.ports:
@@ -22,7 +22,7 @@ def test_an_experiment_survives_its_leader(cluster: Cluster, shop: Shop) -> None
     for peer in others:
         gaps = shop.gaps(peer.name)
         assert len(gaps) == 2, (peer.name, gaps)
-    counts = injections(cluster)
+    counts = injection_counts(cluster)
     assert counts
     assert max(counts.values()) == 1, counts
     assert others[0].status()["term"] > 1

@@ -16,7 +16,7 @@ from typing import Any
 from PIL import Image
 
 from raftchaos.client import Client
-from raftchaos.demo.stage import Stage
+from raftchaos.demo.stage import DemoProcesses
 from tests.support.processes.browser_driver import Browser, chromium
 
 IMAGES = Path(__file__).parents[3] / "docs" / "img"
@@ -76,7 +76,7 @@ async def _pictures(browser: Browser, client: Client, link: str) -> None:
 async def main() -> None:
     """Runs the shop and the console, and ends both."""
     with tempfile.TemporaryDirectory() as folder:
-        stage = Stage(Path(folder))
+        stage = DemoProcesses(Path(folder))
         try:
             client = await stage.start_cluster()
             await stage.start_shop(client, 40)
@@ -95,7 +95,7 @@ async def main() -> None:
                 await console.communicate()
             await client.close()
         finally:
-            await stage.end()
+            await stage.stop_all()
 
 
 if __name__ == "__main__":

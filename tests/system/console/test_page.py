@@ -12,7 +12,7 @@ from raftchaos.subprocesses.launch import free_port
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
-from tests.support.services.real_servers import Redis, redis
+from tests.support.services.real_servers import RedisClient, redis
 
 FOCUSED = """(() => {
   let one = document.activeElement;
@@ -138,7 +138,7 @@ async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
     lasting: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     cluster = lasting.cluster
-    peer = cluster.running()[0]
+    peer = cluster.is_valid()[0]
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
     for words in ("Skip to the page", "Halt all"):
@@ -202,7 +202,7 @@ async def test_an_experiment_is_written_and_run_by_keyboard(
 async def test_a_checked_text_is_checked_again_and_submitted_once(
     lasting: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    peer = lasting.cluster.running()[0]
+    peer = lasting.cluster.is_valid()[0]
     before = len(peer.get("/api/v1/tasks")["tasks"])
     await browser.open(link(lasting.cluster))
     await browser.sees("Peers that can fail")
@@ -260,7 +260,7 @@ async def test_every_page_is_for_everybody(
     steps = [outage("down", 1)]
     task = await asyncio.to_thread(cluster.submit, orchestration("parallel", steps, description=HOSTILE))
     await asyncio.to_thread(cluster.wait_task, task, 60)
-    peer = cluster.running()[0]
+    peer = cluster.is_valid()[0]
     await browser.open(link(cluster))
     await browser.sees("eu-1")
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
@@ -290,7 +290,7 @@ async def test_every_page_is_for_everybody(
 
 
 async def test_a_colleague_signs_in_with_a_token_and_sees_what_he_may(lasting: Shop, browser: Browser) -> None:
-    peer = lasting.cluster.running()[0]
+    peer = lasting.cluster.is_valid()[0]
     token = peer.post("/api/v1/tokens", {"name": "colleague", "role": "viewer"})["token"]
     await browser.open(f"https://127.0.0.1:{peer.api}/")
     await browser.sees("Sign in to raftchaos")
@@ -357,7 +357,7 @@ async def test_commands_are_shown_without_their_values(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
 ) -> None:
     port = free_port()
-    with redis(tmp_path) as server, closing(Redis(port, 20)) as client:
+    with redis(tmp_path) as server, closing(RedisClient(port, 20)) as client:
         cluster.start(
             1, lambda _: [{"name": "cache", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{server}"}]
         )
@@ -371,7 +371,7 @@ async def test_commands_are_shown_without_their_values(
 async def test_the_page_claims_no_more_than_is_known(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    first, second = cluster.start(2).running()
+    first, second = cluster.start(2).is_valid()
     address = link(cluster)
     await browser.open(address)
     await browser.sees("It is safe to start")
@@ -402,7 +402,7 @@ async def test_the_page_claims_no_more_than_is_known(
 async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    (peer,) = cluster.start(1).running()
+    (peer,) = cluster.start(1).is_valid()
     await browser.open(link(cluster))
     await browser.sees("None has run yet")
     await browser.click("Nodes")
@@ -437,7 +437,7 @@ async def test_the_leader_is_lost_and_nobody_loads_the_page_again(
     await browser.value("document.querySelector('a.running').click()")
     await browser.until("document.querySelectorAll('.bar.run').length === 3")
     leader.kill()
-    other = await asyncio.to_thread(cluster.leader, 30, cluster.running())
+    other = await asyncio.to_thread(cluster.leader, 30, cluster.is_valid())
     await browser.until(
         f"![undefined, 'Live from {leader.name}'].includes(document.querySelector('.link.good')?.innerText)"
     )

@@ -11,22 +11,30 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.weak_spots import Cell, State
+from raftchaos.model.weak_spots import FaultSetResult, FaultSetState
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Shop, orchestration, outage
-from tests.support.report.exploration_reports import FINDINGS, SEARCH, searched
+from tests.support.report.exploration_reports import EXPLORATION_DOCUMENT, FINDINGS, exploration_report
 
-STATES = (*[State.HELD] * 6, State.OPEN, State.NEVER_TOGETHER, State.HELD, State.HELD, State.UNDECIDED)
+STATES = (
+    *[FaultSetState.HELD] * 6,
+    FaultSetState.OPEN,
+    FaultSetState.NEVER_TOGETHER,
+    FaultSetState.HELD,
+    FaultSetState.HELD,
+    FaultSetState.UNDECIDED,
+)
 
 
 def large() -> TaskReport:
     """Of 80 faults, in every state: a real search would need many minutes for that."""
     more = "".join(f", service-{number}" for number in range(35))
     pairs = [pair for pair in combinations(range(10, 80), 2) if pair[0] // 2 != pair[1] // 2]
-    cells = [Cell(pair, STATES[sum(pair) * pair[0] % len(STATES)], 150, 0) for pair in pairs]
-    return searched(
-        replace(FINDINGS, cells=(*FINDINGS.cells, *cells)), SEARCH.replace("mail, redis", f"mail, redis{more}")
+    cells = [FaultSetResult(pair, STATES[sum(pair) * pair[0] % len(STATES)], 150, 0) for pair in pairs]
+    return exploration_report(
+        replace(FINDINGS, cells=(*FINDINGS.cells, *cells)),
+        EXPLORATION_DOCUMENT.replace("mail, redis", f"mail, redis{more}"),
     )
 
 
@@ -51,7 +59,7 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Cons
         "Object.fromEntries([...document.querySelectorAll('[role=gridcell]')]"
         ".map((one) => [one.classList[0], one.textContent]))"
     )
-    assert signs.keys() == {*State, "known", "untried"}
+    assert signs.keys() == {*FaultSetState, "known", "untried"}
     assert len(set(signs.values())) == len(signs)
 
     await browser.value("document.querySelector('.matrix').focus()")
@@ -72,7 +80,7 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Cons
 
     await browser.value("location.hash = '#/'")
     await browser.until("!document.querySelector('.matrix')")
-    await shown(browser, task, searched())  # the same markup, in a size that axe reads in a second
+    await shown(browser, task, exploration_report())  # the same markup, in a size that axe reads in a second
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
     for dark in (False, True):
         await browser.dark(dark)
@@ -81,6 +89,6 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Cons
 
     await browser.value("location.hash = '#/'")
     await browser.until("!document.querySelector('.matrix')")
-    summed = searched(replace(FINDINGS, cells=()))
+    summed = exploration_report(replace(FINDINGS, cells=()))
     await shown(browser, task, replace(summed, task=replace(summed.task, shed=("cells",))), ".spots")
     assert not await browser.value("document.querySelector('.matrix') !== null"), "what is forgotten is not open"

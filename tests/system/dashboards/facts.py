@@ -6,20 +6,20 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.system.dashboards.answers import Answer
-from tests.system.dashboards.scenario import LATENCY_MS, NODES, Story
+from tests.system.dashboards.scenario import LATENCY_MS, NODES, ScenarioRecord
 
-Fact = Callable[[Answer, Story], bool]
+Fact = Callable[[Answer, ScenarioRecord], bool]
 
 SLOW: Final = LATENCY_MS / 1000
 NAMES: Final = {"node-1", "node-2", "node-3"}
 
 
-def _in_order(seen: Answer, story: Story) -> bool:
+def _in_order(seen: Answer, story: ScenarioRecord) -> bool:
     """What was predicted lies between the ends of its band."""
     return seen.of("B").least <= seen.of("C").least <= seen.of("A").peak
 
 
-def _adds_up(seen: Answer, story: Story) -> bool:
+def _adds_up(seen: Answer, story: ScenarioRecord) -> bool:
     """Trend, seasonal component and remainder add up to the observed value."""
     return abs(sum(seen.of(query).last for query in "BCD") - seen.of("A").last) < 1e-6
 

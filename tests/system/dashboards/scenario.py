@@ -28,7 +28,7 @@ echo '{{"touched": 1}}'
 
 
 @dataclass
-class Story:
+class ScenarioRecord:
     """A record of what the scenario did, against which the panels are checked."""
 
     start: float
@@ -54,12 +54,12 @@ def plugins(folder: Path) -> Path:
     return folder
 
 
-def play(cluster: Cluster, shop: Shop, began: float) -> Story:
+def play(cluster: Cluster, shop: Shop, began: float) -> ScenarioRecord:
     """Run the experiments and kill the leader; what happened."""
-    story = Story(began)
-    with _cache(cluster.running()[0]) as use:
+    story = ScenarioRecord(began)
+    with _cache(cluster.is_valid()[0]) as use:
         use()  # a rate needs a count that was there before
-        wait_until(lambda: all(map(_predicts, cluster.running())), 300, "the analysts know what is usual", 1)
+        wait_until(lambda: all(map(_predicts, cluster.is_valid())), 300, "the analysts know what is usual", 1)
         use()
     story.leaders.append(_address(cluster.leader()))
     safety = {"maxNodes": NODES, "abortOnHealthBelow": 20}
@@ -103,7 +103,7 @@ def _step(scenario: str, seconds: float, **parameters: Any) -> dict[str, Any]:
 
 def _run(
     cluster: Cluster,
-    story: Story,
+    story: ScenarioRecord,
     name: str,
     mode: str,
     steps: list[dict[str, Any]],
@@ -116,19 +116,19 @@ def _run(
     cluster.wait_task(story.tasks[name], 60)
 
 
-def _kill_the_leader(cluster: Cluster, shop: Shop, story: Story) -> None:
+def _kill_the_leader(cluster: Cluster, shop: Shop, story: ScenarioRecord) -> None:
     """While a task runs on all; it comes back and is told of its past."""
     steps = [_step("latency", 10, latencyMs=LATENCY_MS)]
     document = orchestration("parallel", steps, safety={"maxNodes": NODES})
     document["metadata"]["name"] = "survives"
     document["spec"]["steps"][0]["continueOnFailure"] = True
     killed = cluster.leader()
-    other = next(peer for peer in cluster.running() if peer is not killed)
+    other = next(peer for peer in cluster.is_valid() if peer is not killed)
     story.tasks["survives"] = cluster.submit(document, other)
     wait_until(lambda: other.get("/api/v1/faults/active")["faults"], 20, "the fault is on")
     killed.kill()
     story.killed = killed.name
-    leader = cluster.leader(among=cluster.running())
+    leader = cluster.leader(among=cluster.is_valid())
     story.leaders.append(_address(leader))
     cluster.wait_task(story.tasks["survives"], 60, other)
     killed.start()

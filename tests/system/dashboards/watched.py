@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, wait_until
-from tests.support.services.webhook_receiver import KEY, Hook, private
+from tests.support.services.webhook_receiver import SIGNING_KEY, WebhookReceiver, write_private_file
 from tests.system.dashboards.answers import Answer, answer_of
-from tests.system.dashboards.scenario import NODES, Story, play, plugins
+from tests.system.dashboards.scenario import NODES, ScenarioRecord, play, plugins
 from tests.system.dashboards.scraping import Prometheus
 
 FASTER = str(Path(__file__).parent / "faster")
@@ -25,7 +25,7 @@ FASTER = str(Path(__file__).parent / "faster")
 class Seen:
     """The story, and the Prometheus that has watched it."""
 
-    def __init__(self, prometheus: Prometheus, story: Story) -> None:
+    def __init__(self, prometheus: Prometheus, story: ScenarioRecord) -> None:
         self.prometheus, self.story = prometheus, story
 
     def look(self) -> None:
@@ -86,10 +86,15 @@ def watched(folder: Path) -> Iterator[tuple[Cluster, Seen]]:
     path = pytest.MonkeyPatch()
     path.setenv("PYTHONPATH", FASTER, prepend=os.pathsep)
     cluster, upstream = Cluster(folder), Upstream()
-    hook = Hook()
+    hook = WebhookReceiver()
     answers = iter((500,))
     hook.before = lambda: next(answers, 200)
-    receiver = {"name": "pager", "type": "webhook", "url": hook.url, "secret-file": private(folder / "key", KEY)}
+    receiver = {
+        "name": "pager",
+        "type": "webhook",
+        "url": hook.url,
+        "secret-file": write_private_file(folder / "key", SIGNING_KEY),
+    }
     cluster.config = {"plugins": str(plugins(folder / "plugins")), "notifiers": [receiver]}
     shop = Shop(cluster, upstream)
     prometheus = None

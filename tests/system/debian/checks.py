@@ -6,14 +6,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from tests.support.host.netem_checks import Checks
-from tests.support.processes.peer_failures import HARMS
+from tests.support.host.netem_checks import NetemChecks
+from tests.support.processes.peer_failures import PEER_FAILURES
 from tests.system.debian import kernel
 from tests.system.debian.machine import DebianMachine
 
 FAULTS: Final = "tests/system/faults"
 CHECKS: Final = (
-    *(f"{FAULTS}/network/test_queues.py::test_netem[{name}]" for name in Checks.NAMES),
+    *(f"{FAULTS}/network/test_queues.py::test_netem[{name}]" for name in NetemChecks.NAMES),
     f"{FAULTS}/resources/test_disks.py::test_writes_are_throttled",
     f"{FAULTS}/resources/test_disks.py::test_no_throttle_where_the_peer_is",
     f"{FAULTS}/resources/test_loads.py::test_a_load_has_a_control_group_of_its_own[cpu_load]",
@@ -21,7 +21,7 @@ CHECKS: Final = (
     f"{FAULTS}/processes/test_restart.py::test_a_unit_is_restarted",
     *(
         f"{FAULTS}/test_kernel_endings.py::test_whatever_is_killed_the_host_is_as_before[{harm.__name__}]"
-        for harm in HARMS
+        for harm in PEER_FAILURES
     ),
     f"{FAULTS}/test_kernel_endings.py::test_they_stay_on_without_proxy_and_reaper_and_end_with_their_steps",
     f"{FAULTS}/test_service.py::test_the_unit_starts_and_takes_back_what_a_killed_peer_leaves",

@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.support.processes.virtual_machine import say
+from tests.support.processes.virtual_machine import send_to_host
 
 
 class Teller:
@@ -20,14 +20,14 @@ class Teller:
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         """What cannot be imported ends it all."""
         if report.failed:
-            say(failed=report.longreprtext)
+            send_to_host(failed=report.longreprtext)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Each of its three parts."""
         if not report.passed:
             self._bad.append(f"{report.when} {report.outcome}: {report.longreprtext}")
         if report.when == "teardown" or report.outcome == "rerun":
-            say(check=report.nodeid, bad="\n".join(self._bad))
+            send_to_host(check=report.nodeid, bad="\n".join(self._bad))
             self._bad.clear()
 
 
@@ -37,4 +37,4 @@ _PARTS: Final = "import raftchaos.cli.main, raftchaos.peer.assembly, raftchaos.p
 if __name__ == "__main__":
     subprocess.run([sys.executable, "-c", _PARTS], check=True, timeout=600)
     code = pytest.main(["-p", "no:cacheprovider", "-q", "-s", *sys.argv[1:]], plugins=[Teller()])
-    say(failed=f"pytest has ended with {code!r}") if code not in (0, 1) else say(ended=int(code))
+    send_to_host(failed=f"pytest has ended with {code!r}") if code not in (0, 1) else send_to_host(ended=int(code))

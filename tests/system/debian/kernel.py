@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.support.processes.virtual_machine import PROJECT
+from tests.support.processes.virtual_machine import PROJECT_ROOT
 
 SHARER: Final = "/usr/lib/qemu/virtiofsd"
 SYSTEMD: Final = "/lib/systemd/systemd"
@@ -64,7 +64,7 @@ def missing() -> str:
     return f"what a virtual machine needs: apt-get install {' '.join(lacking)}" if lacking else ""
 
 
-def prepared(cache: Path = PROJECT / "build" / "debian") -> Kernel:
+def prepared(cache: Path = PROJECT_ROOT / "build" / "debian") -> Kernel:
     """The kernel, from the cache or from Debian's archive. Raises CalledProcessError."""
     if not (cache / "version").exists():
         shutil.rmtree(cache, ignore_errors=True)

@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 from typing import Final, Self
 
-from tests.support.processes.virtual_machine import PROJECT, WITH_US, Guest
+from tests.support.processes.virtual_machine import DIE_WITH_PARENT, PROJECT_ROOT, Guest
 from tests.system.debian.kernel import SHARER, SYSTEMD, Kernel
 
 _MEGABYTES: Final = 1536
@@ -75,7 +75,7 @@ class DebianMachine(Guest):
             _INIT.format(
                 version=self.kernel.version,
                 modules=shlex.quote(str(self.kernel.modules)),
-                project=PROJECT,
+                project=PROJECT_ROOT,
                 command=" ".join(f'"{word}"' for word in self._run),
                 systemd=SYSTEMD,
             )
@@ -108,7 +108,7 @@ class DebianMachine(Guest):
         socket = self.folder / "host.sock"
         with (self.folder / "sharer.log").open("wb") as log:
             self._sharer = subprocess.Popen(
-                [*WITH_US, SHARER, f"--socket-path={socket}", *_SHARING],
+                [*DIE_WITH_PARENT, SHARER, f"--socket-path={socket}", *_SHARING],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.faults import needs
-from tests.support.host.disk_writer import Writer
+from tests.support.host.disk_writer import DiskWriter
 
 MEBI = 1024 * 1024
 
@@ -35,16 +35,16 @@ def small_disk(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator
 
 
 @pytest.fixture
-def writer(small_disk: Path, require: Callable[[bool, str], None]) -> Iterator[tuple[Path, Writer]]:
+def writer(small_disk: Path, require: Callable[[bool, str], None]) -> Iterator[tuple[Path, DiskWriter]]:
     """A process that writes to the small disk, and its group."""
-    problem = needs.why_not(["ioController"])
+    problem = needs.unsupported_reason(["ioController"])
     require(not problem, f"the io controller of cgroup v2: {problem}")
     root = Path("/sys/fs/cgroup")
     before = "io" in (root / "cgroup.subtree_control").read_text().split()
     (root / "cgroup.subtree_control").write_text("+io")
     group = root / f"raftchaos-test-{os.getpid()}"
     group.mkdir()
-    made = Writer(group, small_disk / "theirs")
+    made = DiskWriter(group, small_disk / "theirs")
     yield group, made
     made.close()
     group.rmdir()

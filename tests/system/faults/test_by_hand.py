@@ -24,7 +24,7 @@ from raftchaos import limits
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 
-BOUND = limits.LEASE + limits.REVERT
+BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 EXAMPLE = Path(__file__).parents[3] / "examples" / "plugins" / "executables"
 
 

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.identity.certificates import self_signed
+from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
@@ -121,7 +121,7 @@ class Provider(BaseHTTPRequestHandler):
 def provider(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Its certificate."""
     file = tmp_path_factory.mktemp("provider") / "provider.pem"
-    file.write_bytes(b"".join(self_signed([NAME])))
+    file.write_bytes(b"".join(create_server_certificate([NAME])))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(file)
     server = ThreadingHTTPServer((socket.gethostbyname(NAME), PORT), Provider)

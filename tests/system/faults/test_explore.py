@@ -21,12 +21,12 @@ from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.core.tickets import Deal, Result, Seen
+from raftchaos.core.tickets import Assignment, ResponseClass, TrialReport
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.http_client import http_session
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.exploration_driver import SEED, candidate, deal, member, parameters
-from tests.support.proxy.process_driver import boot, echo, listener
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.exploration_driver import SEED, assignment, candidate, parameters, trial_token
+from tests.support.proxy.process_driver import boot_time, echo, listener
 from tests.support.services.grpc_service import GrpcCartService
 from tests.support.tls.server_certificates import write_certificate
 
@@ -43,7 +43,7 @@ SEARCH = parameters(
 class World:
     """Three proxies, in one process; the entry ends TLS."""
 
-    proxies: ProxyProcess
+    proxies: ProxySupervisor
     addresses: dict[str, str]
     session: aiohttp.ClientSession
     stock: GrpcCartService
@@ -55,7 +55,7 @@ class World:
     async def get_with(self, number: int, *faults: int) -> tuple[int, str]:
         """The ticket is dealt on an open connection, right before its request."""
         await self.get()
-        await self.proxies.exchange(RUN, deal(faults, first=number))
+        await self.proxies.exchange_trials(RUN, assignment(faults, first=number))
         return await self.get()
 
     async def cache_answers(self) -> bool:
@@ -95,7 +95,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         ports |= {"shop": runner.addresses[0][1], "cache": cache.sockets[0].getsockname()[1]}
-        proxies = ProxyProcess(tmp_path / "proxy", SystemClock())
+        proxies = ProxySupervisor(tmp_path / "proxy", SystemClock())
         await proxies.start()
         stack.push_async_callback(proxies.stop)
         for name, sock in sockets.items():
@@ -103,18 +103,18 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             await proxies.add_proxy(
                 ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}", certificate, key), sock
             )
-            await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot() + 120))
+            await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot_time() + 120))
         session = await stack.enter_async_context(http_session())
         async with asyncio.timeout(90):
             yield World(proxies, addresses, session, stock)
 
 
 async def test_a_ticket_harms_one_customer_while_others_share_the_channel(world: World) -> None:
-    assert await world.get(baggage=member(99, DOWN)) == (200, "served"), "it comes from outside"
+    assert await world.get(baggage=trial_token(99, DOWN)) == (200, "served"), "it comes from outside"
     assert await world.get_with(1, DOWN) == (502, "UNAVAILABLE")
-    seen = await world.proxies.exchange(RUN, None)
-    assert [(one.ticket, one.result) for one in seen.ended] == [(1, Result.FAILED)]
-    assert {at.proxy: at.tickets for at in seen.proxies} == {"stock": (1,), "cache": ()}
+    seen = await world.proxies.exchange_trials(RUN, None)
+    assert [(one.trial_number, one.result) for one in seen.outcomes] == [(1, ResponseClass.FAILED)]
+    assert {at.proxy: at.trial_numbers for at in seen.proxies} == {"stock": (1,), "cache": ()}
     calls = len(world.stock.calls)
     slow = asyncio.create_task(world.get_with(2, SLOW))
     while len(world.stock.calls) < calls + 2:  # noqa: ASYNC110 - the service has no event for it
@@ -124,20 +124,20 @@ async def test_a_ticket_harms_one_customer_while_others_share_the_channel(world:
     assert not slow.done()
     assert (await world.proxies.revert(f"{RUN}@stock"))["touched"] == 2
     assert await slow == (200, "served")
-    assert await world.proxies.exchange("another#0", deal([DOWN])) == Seen()
+    assert await world.proxies.exchange_trials("another#0", assignment([DOWN])) == TrialReport()
 
 
 async def test_a_turn_ends_by_itself_and_a_new_process_goes_on(world: World) -> None:
     assert await world.cache_answers()
     dealt = time.monotonic()
-    await world.proxies.exchange(RUN, Deal(turn=CACHE))
+    await world.proxies.exchange_trials(RUN, Assignment(global_fault=CACHE))
     while not await world.cache_answers():  # noqa: ASYNC110 - nobody tells
         await asyncio.sleep(0.1)
-    assert time.monotonic() - dealt >= limits.EXPLORE_TICKET_LIFE - 0.01
+    assert time.monotonic() - dealt >= limits.TRIAL_LIFETIME - 0.01
     assert world.proxies.pid is not None
     os.kill(world.proxies.pid, signal.SIGKILL)
     with pytest.raises(ProxyUnavailable):
-        await world.proxies.exchange(RUN, None)
+        await world.proxies.exchange_trials(RUN, None)
     while not world.proxies.restarts:  # noqa: ASYNC110 - the same
         await asyncio.sleep(0.05)
     assert await world.get_with(3, DOWN) == (502, "UNAVAILABLE")

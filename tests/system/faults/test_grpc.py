@@ -18,9 +18,9 @@ from raftchaos.address import format_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.engine_driver import complete
-from tests.support.proxy.process_driver import boot
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.engine_driver import complete_parameters
+from tests.support.proxy.process_driver import boot_time
 from tests.support.services.grpc_service import GrpcCartService
 from tests.support.tls.server_certificates import write_certificate
 
@@ -33,7 +33,7 @@ Run = Callable[..., Any]
 class World:
     """A shop behind a proxy, and a channel to it that stays open."""
 
-    process: ProxyProcess
+    process: ProxySupervisor
     shop: GrpcCartService
     channel: grpc.aio.Channel
     number: int = field(default=0)
@@ -42,7 +42,14 @@ class World:
         self.number += 1
         run = f"task/0/0/node/{self.number}"
         await self.process.inject(
-            FaultSpec(run, "grpc", "shop", complete("grpc", {"probability": 1.0, **parameters}), 7, boot() + 60)
+            FaultSpec(
+                run,
+                "grpc",
+                "shop",
+                complete_parameters("grpc", {"probability": 1.0, **parameters}),
+                7,
+                boot_time() + 60,
+            )
         )
         return run
 
@@ -62,7 +69,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
     server.add_generic_rpc_handlers((shop,))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
     await process.start()
     with listen_on("127.0.0.1:0") as sock:
         address = format_address(*sock.getsockname())
@@ -199,7 +206,7 @@ async def test_a_server_that_speaks_tls_is_called_in_plain_text(
     server.add_generic_rpc_handlers((GrpcCartService(),))
     port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(key, chain)]))
     await server.start()
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
     await process.start()
     with listen_on("127.0.0.1:0") as sock:
         address = format_address(*sock.getsockname())

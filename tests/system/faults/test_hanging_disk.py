@@ -23,10 +23,10 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.faults.by_hand import revert_all
 from raftchaos.faults.reaper import boot_clock
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import start_of, stat_of
+from raftchaos.faults.watching import process_start_time, read_stat
 
-BOUND = limits.REVERT + 1.0
-"""Within `REVERT` of the end of a lease everything is off; the machine may be busy."""
+BOUND = limits.REVERT_BUDGET + 1.0
+"""Within `REVERT_BUDGET` of the end of a lease everything is off; the machine may be busy."""
 
 MAIN = """
 import sys, time
@@ -62,7 +62,7 @@ class Stage:
     def pause(self, run: str) -> int:
         """A process that stands still, as `process_pause` leaves it."""
         victim = self._child(["sleep", "600"])
-        step = {"do": "processes.resume", "pid": victim.pid, "start": start_of(victim.pid), "fault": 0}
+        step = {"do": "processes.resume", "pid": victim.pid, "start": process_start_time(victim.pid), "fault": 0}
         with self.journal.lock(5):
             self.journal.record_open(run, "continuous", [step])
         victim.send_signal(signal.SIGSTOP)
@@ -74,7 +74,13 @@ class Stage:
         pid = self._child(["sleep", "600"]).pid
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (100, 200))
         note = self.data_dir / f"lowered-{pid}"
-        step = {"do": "resources.restore_files", "pid": pid, "start": start_of(pid), "session": pid, "soft": 100}
+        step = {
+            "do": "resources.restore_files",
+            "pid": pid,
+            "start": process_start_time(pid),
+            "session": pid,
+            "soft": 100,
+        }
         with self.journal.lock(5):
             self.journal.record_open(run, "continuous", [{**step, "lowered": str(note)}])
         note.write_text("10\n")
@@ -83,7 +89,7 @@ class Stage:
 
     @staticmethod
     def stands(pid: int) -> bool:
-        stat = stat_of(pid)
+        stat = read_stat(pid)
         return stat is not None and stat.state == "T"
 
     def main(self) -> subprocess.Popen[str]:

@@ -16,8 +16,8 @@ import pytest
 from raftchaos.api.routes import ROUTES
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.files import write_atomically
-from raftchaos.identity.certificates import self_signed
-from raftchaos.identity.local import socket_of
+from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.identity.local import find_socket
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.support.tls.server_certificates import write_certificate
@@ -48,7 +48,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, s
     require(shutil.which("node") is not None, "node")
     folder = tmp_path_factory.mktemp("https")
     own, client = folder / "own.pem", folder / "client.pem"
-    write_atomically(own, b"".join(self_signed(["localhost"])))
+    write_atomically(own, b"".join(create_server_certificate(["localhost"])))
     write_atomically(client, b"".join(Path(file).read_bytes() for file in write_certificate(folder, "shop")))
     with subprocess.Popen(["node", "-e", SERVICE, own, client], stdout=subprocess.PIPE, text=True) as node:
         assert node.stdout is not None
@@ -144,7 +144,7 @@ def test_nothing_keeps_or_shows_what_calls_carry(cluster: Cluster, client: http.
     paths = {route.path.replace("{id}", task) for route in ROUTES if route.method == "GET" for task in tasks}
     for path in sorted(path for path in paths if "{" not in path and not path.endswith("/events")):
         with contextlib.closing(
-            BlockingConnection(HttpEndpoint(address, unix_socket=socket_of(address)), timeout=30)
+            BlockingConnection(HttpEndpoint(address, unix_socket=find_socket(address)), timeout=30)
         ) as connection:
             shown[path] = ask(connection, path)[1]
     assert b"raftchaos_requests_total" in shown["/metrics"]

@@ -61,7 +61,7 @@ async def test_no_client_leaves_the_proxies(raftchaos: Chaos, brokers: MockKafka
                 await other.send_and_wait("orders", b"other")
                 assert consume_values(consumer, 2) == [b"one", b"other"]
                 assert brokers.direct_clients() == []
-    listed = await asyncio.to_thread(raftchaos.ask, lambda peer: peer.proxies())
+    listed = await asyncio.to_thread(raftchaos.call_api, lambda peer: peer.proxies())
     assert [one.upstream for one in listed if one.part_of == proxy.name] == [*brokers.addresses, ""]
     assert not any(one.problems for one in listed)
 

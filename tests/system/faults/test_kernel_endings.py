@@ -13,12 +13,12 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.faults import needs
-from tests.support.host.disk_writer import Writer
-from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until, words_of
-from tests.support.processes.peer_failures import HARMS, HELPERS, to_undo
+from tests.support.host.disk_writer import DiskWriter
+from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
+from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, unreverted_runs
 
-BOUND = limits.LEASE + limits.REVERT
+BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 FOUR = TwoHosts.THERE[0]
 DELAY_MS = 80
 MEBI = 1024 * 1024
@@ -27,7 +27,7 @@ MEBI = 1024 * 1024
 class Stage:
     """A wire and a process that writes, the faults on them, and what of it is on."""
 
-    def __init__(self, hosts: TwoHosts, disk: Path, group: Path, writer: Writer) -> None:
+    def __init__(self, hosts: TwoHosts, disk: Path, group: Path, writer: DiskWriter) -> None:
         self.hosts, self.disk, self.group, self.writer = hosts, disk, group, writer
         self.before = self.look()
 
@@ -71,10 +71,10 @@ class Stage:
 
 
 @pytest.fixture
-def stage(small_disk: Path, writer: tuple[Path, Writer], require: Callable[[bool, str], None]) -> Iterator[Stage]:
+def stage(small_disk: Path, writer: tuple[Path, DiskWriter], require: Callable[[bool, str], None]) -> Iterator[Stage]:
     """The wire and the writer."""
-    require(not lacking(), lacking())
-    require(not needs.lacks("netem"), "netem in the kernel")
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
+    require(not needs.check_requirement("netem"), "netem in the kernel")
     hosts = TwoHosts()
     try:
         yield Stage(hosts, small_disk, *writer)
@@ -82,7 +82,7 @@ def stage(small_disk: Path, writer: tuple[Path, Writer], require: Callable[[bool
         hosts.close()
 
 
-@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("harm", PEER_FAILURES)
 def test_whatever_is_killed_the_host_is_as_before(
     harm: Callable[[PeerProcess], None], cluster: Cluster, stage: Stage
 ) -> None:
@@ -91,13 +91,13 @@ def test_whatever_is_killed_the_host_is_as_before(
     stage.begin(cluster, 120)
     harm(peer)
     stage.assert_clean()
-    wait_until(lambda: not to_undo(peer), BOUND, "no undo record is left open")
+    wait_until(lambda: not unreverted_runs(peer), BOUND, "no undo record is left open")
 
 
 def test_they_stay_on_without_proxy_and_reaper_and_end_with_their_steps(cluster: Cluster, stage: Stage) -> None:
     cluster.start(1)
     tasks = stage.begin(cluster, 25)
-    victims = [child for child in cluster["node-1"].children() if {*HELPERS} & {*words_of(child)}]
+    victims = [child for child in cluster["node-1"].children() if {*HELPER_MODULES} & {*command_line_of(child)}]
     assert len(victims) == 2
     for victim in victims:
         victim.kill()

@@ -18,10 +18,16 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.faults import needs
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until, words_of
-from tests.support.processes.peer_failures import HARMS, HELPERS, kill_helper, put_on, to_undo
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
+from tests.support.processes.peer_failures import (
+    HELPER_MODULES,
+    PEER_FAILURES,
+    kill_helper,
+    start_fault_task,
+    unreverted_runs,
+)
 
-BOUND = limits.LEASE + limits.REVERT
+BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 MEBI = 1024 * 1024
 SLEEPER = "import time; print('up', flush=True); time.sleep(600)"
 
@@ -34,7 +40,7 @@ MARGIN = 3.0
 
 def helpers_of(peer: PeerProcess) -> list[psutil.Process]:
     """The processes that bear its loads."""
-    return [child for child in peer.children() if "faults.resources.helper" in " ".join(words_of(child))]
+    return [child for child in peer.children() if "faults.resources.helper" in " ".join(command_line_of(child))]
 
 
 class Victims:
@@ -96,7 +102,7 @@ class Victims:
 
     def clean(self, peer: PeerProcess) -> bool:
         """Nothing is on, and nothing is left."""
-        if self.touched(peer) or os.listdir(self.folder) or to_undo(peer):
+        if self.touched(peer) or os.listdir(self.folder) or unreverted_runs(peer):
             return False
         return not [child for child in peer.children() if "RAFTCHAOS_LOAD" in child.environ()]
 
@@ -119,7 +125,7 @@ def victims(tmp_path: Path, cluster: Cluster, require: Callable[[bool, str], Non
 def begin(cluster: Cluster, victims: Victims, seconds: float) -> list[str]:
     """One task for each fault; returns when all are on."""
     peer = cluster["node-1"]
-    tasks = [put_on(cluster, name, parameters, seconds) for name, parameters in victims.faults().items()]
+    tasks = [start_fault_task(cluster, name, parameters, seconds) for name, parameters in victims.faults().items()]
     wait_until(lambda: victims.touched(peer) == set(victims.faults()), 30, "every fault is on")
     return tasks
 
@@ -138,7 +144,7 @@ def test_a_load_that_somebody_kills_fails_its_step(cluster: Cluster) -> None:
     assert "ended by itself during its run: the process of the load ended" in str(view)
 
 
-@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("harm", PEER_FAILURES)
 def test_whatever_is_killed_the_host_is_as_before(
     harm: Callable[[PeerProcess], None], cluster: Cluster, victims: Victims
 ) -> None:
@@ -153,7 +159,7 @@ def test_they_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(cluster:
     cluster.start(1)
     peer = cluster["node-1"]
     tasks = begin(cluster, victims, 45)
-    for helper in HELPERS:
+    for helper in HELPER_MODULES:
         kill_helper(peer, helper)
         wait_until(lambda: victims.touched(peer) == set(victims.faults()), MARGIN, "every fault is whole")
     for task, name in zip(tasks, victims.faults(), strict=True):

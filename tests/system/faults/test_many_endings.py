@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.host.network_namespaces import lacking
+from tests.support.host.network_namespaces import missing_namespace_requirement
 
 BENCHMARK = Path(__file__).parents[3] / "benchmarks" / "halt.py"
 MANY = "64"
@@ -19,7 +19,7 @@ MANY = "64"
 @pytest.mark.parametrize("end", ["halt", "all"])
 def test_many_faults_are_off_after_their_end(end: str, require: Callable[[bool, str], None]) -> None:
     """The benchmark makes a network of its own, and gives up after a minute."""
-    require(not lacking(), lacking())
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
     words = [sys.executable, str(BENCHMARK), "--faults", MANY, "--ends", end]
     done = subprocess.run(words, capture_output=True, text=True, timeout=240, check=False)
     assert done.returncode == 0, done.stderr

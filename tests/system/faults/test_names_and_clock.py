@@ -13,7 +13,7 @@ import pytest
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults import needs
 from raftchaos.faults.resources import marks
-from tests.support.host.fault_driver import OneFault, boot
+from tests.support.host.fault_driver import FaultDriver, boot_time
 
 CLOCK = '#!/bin/sh\nwhile :; do date +%s > "$1.new"; mv "$1.new" "$1"; sleep 0.1; done\n'
 
@@ -37,7 +37,9 @@ def clock_of(file: Path) -> float:
 
 async def test_a_command_that_does_not_ask_for_the_time_is_not_touched(tmp_path: Path, plugins: Path) -> None:
     shutil.copy(shutil.which("sleep") or "/bin/sleep", plugins / "sleeper")
-    fault = OneFault("clock_offset", {"command": ["sleeper", "60"], "offsetSeconds": 60.0}, tmp_path, plugins=plugins)
+    fault = FaultDriver(
+        "clock_offset", {"command": ["sleeper", "60"], "offsetSeconds": 60.0}, tmp_path, plugins=plugins
+    )
     await fault.inject()
     assert (await fault.revert())["touched"] == 0
 
@@ -46,38 +48,38 @@ async def test_a_command_that_does_not_ask_for_the_time_is_not_touched(tmp_path:
 async def test_a_command_lives_at_another_time(tmp_path: Path, plugins: Path, offset: float) -> None:
     file = tmp_path / "time"
     parameters = {"command": ["clock", str(file)], "offsetSeconds": offset}
-    fault = OneFault("clock_offset", parameters, tmp_path, plugins=plugins)
+    fault = FaultDriver("clock_offset", parameters, tmp_path, plugins=plugins)
     await fault.inject()
     assert fault.targets == ("command:clock",)
-    until = boot() + 5
+    until = boot_time() + 5
     while abs(clock_of(file) - offset) > 2:
-        assert boot() < until
+        assert boot_time() < until
         await asyncio.sleep(0.05)
     assert abs(time.time() - file.stat().st_mtime) < 5, "the clock of the machine is right"
     assert (await fault.revert())["touched"] >= 1
     (token,) = [step["token"] for step in fault.plan]
-    assert marks.bearers(token) == []
+    assert marks.stressor_pids(token) == []
 
 
 async def test_the_reaper_ends_the_command_and_all_below_it(tmp_path: Path, plugins: Path) -> None:
-    fault = OneFault("clock_offset", {"command": ["clock", str(tmp_path / "time")]}, tmp_path, plugins=plugins)
+    fault = FaultDriver("clock_offset", {"command": ["clock", str(tmp_path / "time")]}, tmp_path, plugins=plugins)
     await fault.inject()
     (token,) = [step["token"] for step in fault.plan]
-    assert len(marks.bearers(token)) >= 2
+    assert len(marks.stressor_pids(token)) >= 2
     fault.reap()
-    assert marks.bearers(token) == []
+    assert marks.stressor_pids(token) == []
     await fault.revert()
 
 
 async def test_commands_are_the_operators(tmp_path: Path, plugins: Path) -> None:
     with pytest.raises(Refused, match="nothing is not run"):
-        OneFault("clock_offset", {"command": ["nothing"]}, tmp_path, plugins=plugins).resolve()
+        FaultDriver("clock_offset", {"command": ["nothing"]}, tmp_path, plugins=plugins).resolve()
     with pytest.raises(Refused, match="runs no commands of experiments"):
-        OneFault("clock_offset", {"command": ["clock"]}, tmp_path).resolve()
+        FaultDriver("clock_offset", {"command": ["clock"]}, tmp_path).resolve()
     (plugins / "clock").chmod(0o777)
     with pytest.raises(Refused, match="can be changed by other users"):
-        OneFault("clock_offset", {"command": ["clock"]}, tmp_path, plugins=plugins).resolve()
-    fault = OneFault("clock_offset", {"command": ["wrong"]}, tmp_path, plugins=plugins)
+        FaultDriver("clock_offset", {"command": ["clock"]}, tmp_path, plugins=plugins).resolve()
+    fault = FaultDriver("clock_offset", {"command": ["wrong"]}, tmp_path, plugins=plugins)
     with pytest.raises(InjectionFailed, match="ended with exit code 3"):
         await fault.inject()
     await fault.revert()

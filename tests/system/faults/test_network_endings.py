@@ -8,11 +8,18 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
+from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
-from tests.support.processes.peer_failures import HARMS, HELPERS, end_all, kill_helper, put_on, to_undo
+from tests.support.processes.peer_failures import (
+    HELPER_MODULES,
+    PEER_FAILURES,
+    end_all,
+    kill_helper,
+    start_fault_task,
+    unreverted_runs,
+)
 
-BOUND = limits.LEASE + limits.REVERT
+BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 FOUR, SIX = TwoHosts.THERE
 
 
@@ -58,7 +65,7 @@ class Wire:
 @pytest.fixture
 def wire(require: Callable[[bool, str], None]) -> Iterator[Wire]:
     """Two hosts."""
-    missing = lacking()
+    missing = missing_namespace_requirement()
     require(not missing, missing)
     hosts = TwoHosts()
     yield Wire(hosts)
@@ -68,12 +75,12 @@ def wire(require: Callable[[bool, str], None]) -> Iterator[Wire]:
 def begin(cluster: Cluster, wire: Wire, seconds: float) -> list[str]:
     """One task for each fault; returns when all are on."""
     place = {"namespace": {"name": wire.hosts.here}}
-    tasks = [put_on(cluster, name, {**own, **place}, seconds) for name, own in wire.faults().items()]
+    tasks = [start_fault_task(cluster, name, {**own, **place}, seconds) for name, own in wire.faults().items()]
     wait_until(lambda: wire.on() == set(wire.faults()), 40, "every fault is on", 0.2)
     return tasks
 
 
-@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("harm", PEER_FAILURES)
 def test_whatever_is_killed_the_host_is_as_before(
     harm: Callable[[PeerProcess], None], cluster: Cluster, wire: Wire
 ) -> None:
@@ -83,13 +90,13 @@ def test_whatever_is_killed_the_host_is_as_before(
     harm(peer)
     wait_until(wire.clean, BOUND * 3, "the host is as it was")
     assert wire.on() == set()
-    wait_until(lambda: not to_undo(peer), BOUND, "no undo record is left open")
+    wait_until(lambda: not unreverted_runs(peer), BOUND, "no undo record is left open")
 
 
 def test_they_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(cluster: Cluster, wire: Wire) -> None:
     cluster.start(1)
     tasks = begin(cluster, wire, 35)
-    for helper in HELPERS:
+    for helper in HELPER_MODULES:
         kill_helper(cluster["node-1"], helper)
         assert wire.on() == set(wire.faults())
     for task, name in zip(tasks, wire.faults(), strict=True):

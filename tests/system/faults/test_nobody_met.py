@@ -12,12 +12,12 @@ from raftchaos.clock import SystemClock
 from raftchaos.faults import needs
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.host.fault_driver import KEY, OneFault
-from tests.support.host.network_namespaces import TwoHosts, lacking
-from tests.support.host.target_processes import Stage
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
+from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
+from tests.support.host.target_processes import TargetProcesses
 from tests.support.processes.proxy_streams import inject
-from tests.support.proxy.process_driver import World
+from tests.support.proxy.process_driver import ProxyProcessDriver
 
 FOUR = TwoHosts.THERE[0]
 ON_THE_WAY: dict[str, dict[str, Any]] = {
@@ -49,9 +49,9 @@ def test_every_type_is_asked() -> None:
 
 
 async def test_no_client(tmp_path: Path) -> None:
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
     await process.start()
-    async with World.open(process) as world:
+    async with ProxyProcessDriver.open(process) as world:
         runs = {kind: await inject(world, kind) for kind in PROXY_FAULTS}
         touched = {kind: (await process.revert(run))["touched"] for kind, run in runs.items()}
     await process.stop()
@@ -61,7 +61,7 @@ async def test_no_client(tmp_path: Path) -> None:
 @pytest.fixture
 def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
     """Two hosts."""
-    missing = lacking()
+    missing = missing_namespace_requirement()
     require(not missing, missing)
     made = TwoHosts()
     yield made
@@ -70,27 +70,27 @@ def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
 
 @pytest.mark.parametrize("kind", ON_THE_WAY)
 async def test_no_packet(hosts: TwoHosts, tmp_path: Path, kind: str, require: Callable[[bool, str], None]) -> None:
-    missing = needs.why_not(FAULTS[kind].needs)
+    missing = needs.unsupported_reason(FAULTS[kind].needs)
     require(not missing, missing)
-    fault = OneFault(kind, {"namespace": {"name": hosts.here}, **ON_THE_WAY[kind]}, tmp_path)
+    fault = FaultDriver(kind, {"namespace": {"name": hosts.here}, **ON_THE_WAY[kind]}, tmp_path)
     await fault.inject()
     assert (await fault.revert())["touched"] == 0
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> Iterator[Stage]:
+def stage(tmp_path: Path) -> Iterator[TargetProcesses]:
     """No process yet."""
-    made = Stage(tmp_path)
+    made = TargetProcesses(tmp_path)
     yield made
     made.close()
 
 
 @pytest.mark.parametrize("kind", OF_PROCESSES)
-async def test_no_process_any_more(stage: Stage, tmp_path: Path, kind: str) -> None:
+async def test_no_process_any_more(stage: TargetProcesses, tmp_path: Path, kind: str) -> None:
     victim = stage.start()
-    fault = OneFault(kind, {"commandLine": stage.pattern}, tmp_path)
+    fault = FaultDriver(kind, {"commandLine": stage.pattern}, tmp_path)
     fault.targets = fault.resolve()
-    fault.plan = fault.fault.undo_steps(KEY, fault.targets[0])
+    fault.plan = fault.fault.undo_steps(INJECTION_KEY, fault.targets[0])
     victim.kill()
     victim.wait()
     await fault.again()
@@ -98,7 +98,7 @@ async def test_no_process_any_more(stage: Stage, tmp_path: Path, kind: str) -> N
 
 
 @pytest.mark.parametrize("kind", BY_PROGRAMS)
-async def test_no_deed(stage: Stage, tmp_path: Path, kind: str, require: Callable[[bool, str], None]) -> None:
+async def test_no_deed(stage: TargetProcesses, tmp_path: Path, kind: str, require: Callable[[bool, str], None]) -> None:
     require(kind != "clock_offset" or bool(needs.faketime_library()), "libfaketime (install the package libfaketime)")
     folder = tmp_path / "plugins"
     (folder / "plugin").mkdir(parents=True, mode=0o755)
@@ -107,6 +107,6 @@ async def test_no_deed(stage: Stage, tmp_path: Path, kind: str, require: Callabl
         (folder / name).chmod(0o755)
     stage.start()
     selected = {"commandLine": stage.pattern} if kind == "process_restart" else {}
-    fault = OneFault(kind, {**BY_PROGRAMS[kind], **selected}, tmp_path, plugins=folder)
+    fault = FaultDriver(kind, {**BY_PROGRAMS[kind], **selected}, tmp_path, plugins=folder)
     await fault.inject()
     assert (await fault.revert())["touched"] == 0

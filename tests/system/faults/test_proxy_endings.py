@@ -18,11 +18,11 @@ from raftchaos import limits
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy import http2
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
-from tests.support.processes.peer_failures import HARMS, HELPERS, kill_helper
+from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_helper
 from tests.support.protocols import kafka_wire
-from tests.support.proxy.engine_driver import complete
+from tests.support.proxy.engine_driver import complete_parameters
 
-BOUND = limits.LEASE + limits.REVERT
+BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 AT_ONCE = 1.2  # seconds, also on a busy machine
 BODY = b'{"data":{"a":"%s"}}' % (b"x" * 300)
 REPLY = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s" % (len(BODY), BODY)
@@ -42,19 +42,19 @@ FELT: dict[str, dict[str, Any]] = {
     "postgresql_error": {"error": "cannot_connect_now"},
 }
 """Parameters under which every client notices the fault at once, where those of its example are too weak."""
-PARAMETERS = {name: FELT[name] if name in FELT else complete(name, {}) for name in PROXY_FAULTS}
+PARAMETERS = {name: FELT[name] if name in FELT else complete_parameters(name, {}) for name in PROXY_FAULTS}
 ASKED = b"GET /?query=%7Ba%7D HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n\x81\x02hi"
 CALL = [(b":method", b"POST"), (b":path", b"/shop.Cart/Add"), (b"content-type", b"application/grpc")]
 CALLED = (
     http2.PREFACE
-    + http2.frame(http2.SETTINGS, 0, 0, b"")
+    + http2.encode_frame(http2.SETTINGS, 0, 0, b"")
     + http2.headers_frame(1, CALL)
     + http2.data_frame(1, b"\0\0\0\0\1q", end=True)
 )
 CALL_ANSWERED = (
-    http2.frame(http2.SETTINGS, 0, 0, b"")
+    http2.encode_frame(http2.SETTINGS, 0, 0, b"")
     + http2.headers_frame(1, [(b":status", b"200"), (b"content-type", b"application/grpc")])
     + http2.data_frame(1, b"\0\0\0\0\1a")
     + http2.headers_frame(1, [(b"grpc-status", b"0")], end=True)
@@ -177,7 +177,7 @@ def begin(cluster: Cluster, street: Street, seconds: float) -> list[str]:
     return tasks
 
 
-@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("harm", PEER_FAILURES)
 def test_whatever_is_killed_all_proxies_relay_as_before(
     harm: Callable[[PeerProcess], None], cluster: Cluster, street: Street
 ) -> None:
@@ -191,7 +191,7 @@ def test_they_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(cluster:
     cluster.start(1, street.proxies)
     wait_until(lambda: not street.touched(), 20, "all proxies relay")
     tasks = begin(cluster, street, 45)
-    for helper in HELPERS:
+    for helper in HELPER_MODULES:
         kill_helper(cluster["node-1"], helper)
         wait_until(lambda: street.touched() == set(street.ports), 10, "every fault is on again")
     for task, name in zip(tasks, PARAMETERS, strict=True):

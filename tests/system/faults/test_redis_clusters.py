@@ -15,8 +15,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.first_steps.clusters import clusters_among
-from raftchaos.first_steps.experiments import proxies
+from raftchaos.first_steps.clusters import detect_clusters
+from raftchaos.first_steps.experiments import plan_proxies
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.proxy.process_driver import spare_ports
@@ -74,7 +74,7 @@ def test_no_client_leaves_the_proxies_of_a_cluster(
             told, true = (spoken(port, protocol, "CLUSTER", word) for port in (proxy.port, redis_port(nodes[0])))
             assert [told.count(str(ours[port])) for port in ours] == [true.count(str(port)) for port in ours]
             assert not any(f"{port}{end}" in told for port in ours for end in ',@]"')
-        listed = {one.name: one.upstream for one in raftchaos.ask(lambda peer: peer.proxies()) if one.part_of}
+        listed = {one.name: one.upstream for one in raftchaos.call_api(lambda peer: peer.proxies()) if one.part_of}
         assert list(listed.values()) == [*(f"{LOOPBACK}:{port}" for port in ours), ""]
 
         slot = client.keyslot("b")  # of the first master
@@ -156,7 +156,7 @@ async def test_init_finds_clusters_and_gives_them_ports(tmp_path: Path) -> None:
         (tmp_path / "sentinel.conf").touch()
         kinds = [["--cluster-enabled", "yes"], [str(tmp_path / "sentinel.conf"), "--sentinel"], []]
         addresses = [f"{LOOPBACK}:{redis_port(start_redis(stack, tmp_path, *options))}" for options in kinds]
-        found = await clusters_among(addresses)
+        found = await detect_clusters(addresses)
     assert found == {addresses[0]: "Redis Cluster", addresses[1]: "Redis Sentinel"}
-    made = proxies([("redis", one) for one in addresses], LOOPBACK, set(), clusters=set(found))
+    made = plan_proxies([("redis", one) for one in addresses], LOOPBACK, set(), clusters=set(found))
     assert [(one.name, bool(one.cluster)) for one in made] == [("redis", True), ("redis-13", True), ("redis-14", False)]

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.support.host.network_namespaces import TwoHosts, lacking
-from tests.support.processes.cluster_driver import call, orchestration, wait_until
+from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
+from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
 
 PROJECT = Path(__file__).parents[3]
 UNITS = Path("/run/systemd/system")
@@ -61,8 +61,8 @@ class Service:
 
     def ready(self) -> bool:
         """Whether the peer is, and takes tasks for its own node."""
-        call(self.api, "GET", "/readyz")
-        return [node["status"] for node in call(self.api, "GET", "/api/v1/nodes")["nodes"]] == ["active"]
+        call_api(self.api, "GET", "/readyz")
+        return [node["status"] for node in call_api(self.api, "GET", "/api/v1/nodes")["nodes"]] == ["active"]
 
     def wait_ready(self) -> None:
         """Until it is."""
@@ -106,7 +106,7 @@ def service(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[Se
 @pytest.fixture
 def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
     """A wire."""
-    require(not lacking(), lacking())
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
     made = TwoHosts()
     yield made
     made.close()
@@ -118,7 +118,7 @@ def test_the_unit_starts_and_takes_back_what_a_killed_peer_leaves(hosts: TwoHost
     where = {"namespace": {"name": hosts.here}, "interface": "wire"}
     step = {"name": "s", "scenario": "network_bandwidth", "durationSeconds": 120, "parameters": where}
     step["parameters"] |= {"hosts": FOUR, "kilobytesPerSecond": 100, "direction": "outgoing"}
-    call(service.api, "POST", "/api/v1/tasks", {"document": orchestration("parallel", [step])})
+    call_api(service.api, "POST", "/api/v1/tasks", {"document": orchestration("parallel", [step])})
     wait_until(lambda: hosts.look() != before, 30, "the fault is on")
     systemctl("kill", "--kill-whom=all", "--signal=SIGKILL", UNIT)
     wait_until(lambda: shown("SubState") == "auto-restart", 60, "all of the unit has ended, and it is to start again")

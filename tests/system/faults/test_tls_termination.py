@@ -24,9 +24,9 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_termination import check_certificate
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.engine_driver import complete
-from tests.support.proxy.process_driver import Service, boot, read_response, request
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.engine_driver import complete_parameters
+from tests.support.proxy.process_driver import RecordingHttpService, boot_time, read_response, request
 from tests.support.tls.server_certificates import write_certificate
 
 LARGE = os.urandom(1) * 3_000_000
@@ -37,7 +37,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 class World:
     """A proxy process, and a certificate for its proxies."""
 
-    process: ProxyProcess
+    process: ProxySupervisor
     files: tuple[str, str]
     runs: int = 0
     writers: list[asyncio.StreamWriter] = field(default_factory=list)
@@ -71,7 +71,9 @@ class World:
         self.runs += 1
         run = f"task/0/0/node/{self.runs}"
         await self.process.inject(
-            FaultSpec(run, kind, "shop", complete(kind, {"probability": 1.0, **parameters}), 7, boot() + 60)
+            FaultSpec(
+                run, kind, "shop", complete_parameters(kind, {"probability": 1.0, **parameters}), 7, boot_time() + 60
+            )
         )
         return run
 
@@ -83,7 +85,7 @@ class World:
 
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
     await process.start()
     yield World(process, write_certificate(tmp_path))
     await process.stop()
@@ -117,7 +119,7 @@ async def asked(streams: Streams) -> int:
 
 
 async def test_http_error_latency_and_reset(world: World, serve: Any) -> None:
-    port = await serve(Service().serve)
+    port = await serve(RecordingHttpService().serve)
     streams = await world.connect(port)
     assert streams[1].get_extra_info("ssl_object").selected_alpn_protocol() == "http/1.1"
     assert await asked(streams) == 200
@@ -136,7 +138,7 @@ async def test_http_error_latency_and_reset(world: World, serve: Any) -> None:
 
 
 async def test_refuse_lets_nobody_begin_a_handshake(world: World, serve: Any) -> None:
-    port = await serve(Service().serve)
+    port = await serve(RecordingHttpService().serve)
     assert await asked(await world.connect(port)) == 200
     run = await world.inject("connection_refused")
     with pytest.raises(ConnectionResetError):
@@ -213,7 +215,7 @@ async def test_a_client_that_reads_slowly_gets_all_though_the_service_has_closed
         with ssl.create_default_context(cafile=world.files[0]).wrap_socket(raw, server_hostname="shop.test") as client:
             client.sendall(b">")
             received = len(client.recv(1))
-            time.sleep(limits.PROXY_LINGER + 1)
+            time.sleep(limits.PROXY_LINGER_SECONDS + 1)
             while part := client.recv(65536):
                 received += len(part)
             return received
@@ -255,7 +257,7 @@ async def test_what_a_client_has_sent_arrives_though_it_has_gone_before_the_serv
 
 
 async def test_new_certificates_and_a_new_process(world: World, serve: Any, tmp_path: Path) -> None:
-    port = await serve(Service().serve)
+    port = await serve(RecordingHttpService().serve)
     old = await world.connect(port)
     (tmp_path / "tls.key").write_bytes(b"half")  # a renewal that is under way
     os.utime(tmp_path / "tls.key", ns=(1, 1))
@@ -275,7 +277,7 @@ async def test_new_certificates_and_a_new_process(world: World, serve: Any, tmp_
 
 
 async def test_who_speaks_no_tls_is_hung_up_on(world: World, serve: Any) -> None:
-    port = await serve(Service().serve)
+    port = await serve(RecordingHttpService().serve)
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(request("GET", "/"))
     world.writers.append(writer)

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.processes.cluster_driver import Cluster, call, free_port
+from tests.support.processes.cluster_driver import Cluster, call_api, free_port
 from tests.support.processes.toxiproxy_driver import (
-    Toxiproxy,
+    ToxiproxyDriver,
     ask,
     connect,
     hangs_up,
@@ -24,13 +24,13 @@ from tests.support.processes.toxiproxy_driver import (
 
 
 @pytest.fixture
-def api(cluster: Cluster) -> Iterator[Toxiproxy]:
-    made = Toxiproxy(cluster)
+def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:
+    made = ToxiproxyDriver(cluster)
     yield made
     made.close()
 
 
-def test_each_toxic_does_what_its_clients_expect(api: Toxiproxy) -> None:
+def test_each_toxic_does_what_its_clients_expect(api: ToxiproxyDriver) -> None:
     """One peer bears them all: a start takes longer than a toxic."""
     api.start()
     for check in (
@@ -57,7 +57,7 @@ def test_each_toxic_does_what_its_clients_expect(api: Toxiproxy) -> None:
     assert all(one["enabled"] and not one["toxics"] for one in api.call("GET", "/proxies").values())
 
 
-def latency(api: Toxiproxy, name: str, port: int) -> None:
+def latency(api: ToxiproxyDriver, name: str, port: int) -> None:
     with connect(port) as sock:
         assert timed(lambda: ask(sock)) < 0.3
         api.add(name, "latency", latency=600)
@@ -68,14 +68,14 @@ def latency(api: Toxiproxy, name: str, port: int) -> None:
         assert timed(lambda: ask(sock)) < 0.3
 
 
-def both_streams(api: Toxiproxy, name: str, port: int) -> None:
+def both_streams(api: ToxiproxyDriver, name: str, port: int) -> None:
     for stream in ("upstream", "downstream"):
         api.add(name, "latency", stream=stream, latency=300)
     with connect(port) as sock:
         assert 0.6 <= timed(lambda: ask(sock)) < 1.8
 
 
-def several_of_one_type(api: Toxiproxy, name: str, port: int) -> None:
+def several_of_one_type(api: ToxiproxyDriver, name: str, port: int) -> None:
     for number in range(3):
         api.add(name, "latency", name=f"slow {number}", latency=200)
     with connect(port) as sock:
@@ -84,7 +84,7 @@ def several_of_one_type(api: Toxiproxy, name: str, port: int) -> None:
         assert 0.4 <= timed(lambda: ask(sock)) < 0.6 * 3
 
 
-def bandwidth(api: Toxiproxy, name: str, port: int) -> None:
+def bandwidth(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "bandwidth", rate=1000)  # a megabyte a second
     with connect(port) as sock:
         assert 0.8 <= timed(lambda: (sock.sendall(b"n"), receive(sock, 1_000_000))) < 3
@@ -98,7 +98,7 @@ def bandwidth(api: Toxiproxy, name: str, port: int) -> None:
         assert sock.recv(1) == b"\x00", "nothing is lost"
 
 
-def slow_close(api: Toxiproxy, name: str, port: int) -> None:
+def slow_close(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "slow_close", delay=700)
     with connect(port) as sock:
         assert timed(lambda: ask(sock)) < 0.5
@@ -106,7 +106,7 @@ def slow_close(api: Toxiproxy, name: str, port: int) -> None:
         assert 0.7 <= timed(lambda: sock.recv(1)) < 2.1
 
 
-def timeout(api: Toxiproxy, name: str, port: int) -> None:
+def timeout(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "timeout", timeout=700)
     with connect(port) as sock:
         sock.sendall(b"\x00")
@@ -123,7 +123,7 @@ def timeout(api: Toxiproxy, name: str, port: int) -> None:
     assert relays(port)
 
 
-def reset_peer(api: Toxiproxy, name: str, port: int) -> None:
+def reset_peer(api: ToxiproxyDriver, name: str, port: int) -> None:
     before = api.server.resets
     api.add(name, "reset_peer", timeout=300)
     with connect(port) as sock:
@@ -137,7 +137,7 @@ def reset_peer(api: Toxiproxy, name: str, port: int) -> None:
     wait_until(lambda: api.server.resets > before, 5, "the service is reset, too")
 
 
-def slicer(api: Toxiproxy, name: str, port: int) -> None:
+def slicer(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "slicer", average_size=100, size_variation=50, delay=20_000)
     with connect(port) as sock:
         sock.sendall(b"\x00" * 1000)
@@ -149,20 +149,20 @@ def slicer(api: Toxiproxy, name: str, port: int) -> None:
     assert all(first <= second for (first, _), (second, _) in itertools.pairwise(pieces))
 
 
-def limit_data(api: Toxiproxy, name: str, port: int) -> None:
+def limit_data(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "limit_data", bytes=1500)
     with connect(port) as sock:
         assert ask(sock, b"\x00" * 1000) == b"\x00" * 1000
         assert ask(sock, b"\x00" * 1000) == b"\x00" * 500
 
 
-def toxicity(api: Toxiproxy, name: str, port: int) -> None:
+def toxicity(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "reset_peer", toxicity=0.5)
     served = sum(relays(port) for _ in range(40))
     assert 4 <= served <= 36
 
 
-def disabled(api: Toxiproxy, name: str, port: int) -> None:
+def disabled(api: ToxiproxyDriver, name: str, port: int) -> None:
     with connect(port) as sock:
         ask(sock)
         assert api.call("POST", f"/proxies/{name}", {"enabled": False})["enabled"] is False
@@ -182,7 +182,7 @@ def disabled(api: Toxiproxy, name: str, port: int) -> None:
     api.call("DELETE", "/proxies/off")
 
 
-def moved(api: Toxiproxy, name: str, port: int) -> None:
+def moved(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "latency", latency=400)
     with connect(port) as sock:
         ask(sock)
@@ -198,7 +198,7 @@ def moved(api: Toxiproxy, name: str, port: int) -> None:
     assert not relays(new, 2)
 
 
-def beside_the_command_line(api: Toxiproxy, name: str, port: int) -> None:
+def beside_the_command_line(api: ToxiproxyDriver, name: str, port: int) -> None:
     """The proxies are those of the node; what is set is seen, and holds the proxy, but is no task."""
     peer = api.cluster["node-1"]
     peer.post("/api/v1/proxies", {"name": "by-hand", "listen": "127.0.0.1:0", "upstream": api.upstream})
@@ -212,11 +212,11 @@ def beside_the_command_line(api: Toxiproxy, name: str, port: int) -> None:
     ]
     assert seen[0]["effect"]["touched"] >= 1
     with pytest.raises(Exception, match="raftchaos fault list"):
-        call(peer.api, "DELETE", f"/api/v1/proxies/{name}")
+        call_api(peer.api, "DELETE", f"/api/v1/proxies/{name}")
     assert peer.get("/api/v1/tasks")["tasks"] == []
 
 
-def test_the_errors_are_those_of_toxiproxy(api: Toxiproxy) -> None:
+def test_the_errors_are_those_of_toxiproxy(api: ToxiproxyDriver) -> None:
     api.start()
     api.create("web")
     assert api.refusal("POST", "/proxies", {"upstream": "127.0.0.1:1"}) == (400, "missing required field: name")

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.support.processes.cluster_driver import Cluster, free_port
-from tests.support.processes.toxiproxy_driver import Toxiproxy, ask, connect, hangs_up, refuses, relays, timed
+from tests.support.processes.toxiproxy_driver import ToxiproxyDriver, ask, connect, hangs_up, refuses, relays, timed
 
 NODE_CLIENT = "toxiproxy-node-client@4.1.0"
 NODE_SCRIPT = """
@@ -82,8 +82,8 @@ main().catch((error) => { console.error(error); process.exit(1); });
 
 
 @pytest.fixture
-def api(cluster: Cluster) -> Iterator[Toxiproxy]:
-    made = Toxiproxy(cluster)
+def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:
+    made = ToxiproxyDriver(cluster)
     yield made
     made.close()
 
@@ -98,7 +98,7 @@ def client_for(port: int) -> Any:
     return found
 
 
-def test_toxiproxy_python(api: Toxiproxy) -> None:
+def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
     from toxiproxy.exceptions import InvalidToxic, NotFound, ProxyExists
 
     api.start()
@@ -133,7 +133,7 @@ def test_toxiproxy_python(api: Toxiproxy) -> None:
 
     with connect(port) as sock:
         ask(sock)
-        with proxy.down():
+        with proxy.is_down():
             assert hangs_up(sock)
             assert refuses(port)
             assert client.get_proxy("mysql_master").enabled is False
@@ -152,7 +152,7 @@ def test_toxiproxy_python(api: Toxiproxy) -> None:
     assert refuses(port)
 
 
-def test_toxiproxy_node_client(api: Toxiproxy, require: Callable[[bool, str], None], tmp_path: Path) -> None:
+def test_toxiproxy_node_client(api: ToxiproxyDriver, require: Callable[[bool, str], None], tmp_path: Path) -> None:
     require(shutil.which("node") is not None and shutil.which("npm") is not None, "nodejs and npm")
     version = subprocess.run(["node", "--version"], capture_output=True, text=True, check=True, timeout=30).stdout
     require(int(version.strip().lstrip("v").partition(".")[0]) >= 18, "nodejs of release 18 or later")

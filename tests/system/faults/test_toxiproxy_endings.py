@@ -10,10 +10,10 @@ import pytest
 
 from raftchaos import limits
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
-from tests.support.processes.peer_failures import HARMS, HELPERS, kill_all, kill_helper, stop_main
-from tests.support.processes.toxiproxy_driver import Toxiproxy, refuses, relays
+from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_all, kill_helper, stop_main
+from tests.support.processes.toxiproxy_driver import ToxiproxyDriver, refuses, relays
 
-BOUND = limits.MAIN_LEASE + limits.REVERT
+BOUND = limits.TOXIPROXY_LEASE + limits.REVERT_BUDGET
 TYPES = {
     "latency": {"latency": 1500},
     "bandwidth": {"rate": 0},
@@ -25,8 +25,8 @@ TYPES = {
 
 
 @pytest.fixture
-def api(cluster: Cluster) -> Iterator[Toxiproxy]:
-    made = Toxiproxy(cluster)
+def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:
+    made = ToxiproxyDriver(cluster)
     yield made
     made.close()
 
@@ -34,7 +34,7 @@ def api(cluster: Cluster) -> Iterator[Toxiproxy]:
 class Street:
     """A proxy for each toxic, one that is disabled, and one that nobody touches."""
 
-    def __init__(self, api: Toxiproxy) -> None:
+    def __init__(self, api: ToxiproxyDriver) -> None:
         self.api = api
         self.peer = api.start()
         self.ports = {name: api.create(name) for name in (*TYPES, "disabled")}
@@ -66,8 +66,8 @@ class Street:
         return {(one["origin"], one["mark"]) for one in self.peer.get("/api/v1/faults/active")["faults"]}
 
 
-@pytest.mark.parametrize("harm", HARMS)
-def test_whatever_is_killed_nothing_is_left(harm: Callable[[PeerProcess], None], api: Toxiproxy) -> None:
+@pytest.mark.parametrize("harm", PEER_FAILURES)
+def test_whatever_is_killed_nothing_is_left(harm: Callable[[PeerProcess], None], api: ToxiproxyDriver) -> None:
     street = Street(api)
     harm(street.peer)
     wait_until(street.relaying, 3 * BOUND, "all proxies relay again")
@@ -80,12 +80,12 @@ def test_whatever_is_killed_nothing_is_left(harm: Callable[[PeerProcess], None],
     street.touch()
 
 
-def test_after_the_proxy_or_the_reaper_alone_every_toxic_is_whole_again(api: Toxiproxy) -> None:
+def test_after_the_proxy_or_the_reaper_alone_every_toxic_is_whole_again(api: ToxiproxyDriver) -> None:
     street = Street(api)
-    for helper in HELPERS:
+    for helper in HELPER_MODULES:
         kill_helper(street.peer, helper)
         wait_until(street.touched, 10, "every toxic is on again")
-        end = time.monotonic() + limits.MAIN_LEASE
+        end = time.monotonic() + limits.TOXIPROXY_LEASE
         while time.monotonic() < end:  # and stays, though a reaper that starts finds open records
             assert street.touched()
     assert street.seen() == {("toxiproxy", "")}
@@ -94,7 +94,7 @@ def test_after_the_proxy_or_the_reaper_alone_every_toxic_is_whole_again(api: Tox
     assert street.seen() == set()
 
 
-def test_a_halt_takes_toxics_off_for_good(api: Toxiproxy) -> None:
+def test_a_halt_takes_toxics_off_for_good(api: ToxiproxyDriver) -> None:
     street = Street(api)
     street.peer.post("/api/v1/halt", {"reason": "stop"})
     wait_until(street.relaying, 3, "all proxies relay")
@@ -110,7 +110,7 @@ def test_a_halt_takes_toxics_off_for_good(api: Toxiproxy) -> None:
     street.touch()
 
 
-def test_a_graceful_stop_leaves_nothing_and_keeps_the_proxies(api: Toxiproxy) -> None:
+def test_a_graceful_stop_leaves_nothing_and_keeps_the_proxies(api: ToxiproxyDriver) -> None:
     street = Street(api)
     assert street.peer.stop() == 0
     street.peer.wait_childless()
@@ -120,7 +120,7 @@ def test_a_graceful_stop_leaves_nothing_and_keeps_the_proxies(api: Toxiproxy) ->
     assert street.relaying()
 
 
-def test_they_end_with_the_majority_and_may_be_set_without(api: Toxiproxy) -> None:
+def test_they_end_with_the_majority_and_may_be_set_without(api: ToxiproxyDriver) -> None:
     """Nothing outlives the lease of its node; whoever is at the machine then may go on."""
     other = PeerProcess("node-2", api.cluster.root)
     api.cluster.peers["node-2"] = other
@@ -129,7 +129,7 @@ def test_they_end_with_the_majority_and_may_be_set_without(api: Toxiproxy) -> No
     wait_until(lambda: len(street.peer.get("/api/v1/nodes")["nodes"]) == 2 and other.ready(), 30, "two peers")
     other.kill()
     wait_until(lambda: not street.peer.ready(), 20, "there is no majority")
-    wait_until(lambda: not street.shown(), limits.LEASE + limits.REVERT, "they are over")
+    wait_until(lambda: not street.shown(), limits.LEASE_SECONDS + limits.REVERT_BUDGET, "they are over")
     assert street.relaying()
     api.add("clean", "latency", latency=700)
     assert not relays(street.clean)

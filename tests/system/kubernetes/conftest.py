@@ -8,13 +8,13 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop
 from tests.support.processes.http_traffic import Upstream
-from tests.support.real_kubernetes.api_server import KubernetesApi, lacking
-from tests.support.real_kubernetes.operator_driver import World
+from tests.support.real_kubernetes.api_server import KubernetesApi, missing_api_server_requirement
+from tests.support.real_kubernetes.operator_driver import OperatorDriver
 
 
 @pytest.fixture(scope="session")
-def world(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    require(not lacking(), lacking())
+def world(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[OperatorDriver]:
+    require(not missing_api_server_requirement(), missing_api_server_requirement())
     root = tmp_path_factory.mktemp("kubernetes")
     api = KubernetesApi(root)
     cluster, upstream = Cluster(root / "peers"), Upstream()
@@ -24,7 +24,7 @@ def world(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPat
     try:
         api.start()
         shop.start(1)
-        made = World(root, api, shop)
+        made = OperatorDriver(root, api, shop)
         made.start()
         yield made
     finally:

@@ -11,7 +11,7 @@ import pytest
 import yaml
 from mcp import Client, StdioServerParameters
 
-from tests.support.real_kubernetes.api_server import DEPLOY, shipped
+from tests.support.real_kubernetes.api_server import DEPLOY, render_manifests
 
 CHART = str(DEPLOY.parent / "helm" / "raftchaos")
 
@@ -44,10 +44,10 @@ async def test_it_installs_what_the_overlay_does(helm: Client) -> None:
         answer = await helm.call_tool("helm_lint", {"paths": [CHART], "namespace": "raftchaos", "strict": True})
         assert not answer.is_error, answer.content
         found = objects(await rendered(helm))
-    wanted = objects(yaml.safe_dump_all(shipped("production")))
+    wanted = objects(yaml.safe_dump_all(render_manifests("production")))
     for (kind, _), one in wanted.items():
         if kind == "PodDisruptionBudget":
-            one["apiVersion"] = "policy/v1"  # which `shipped` makes older
+            one["apiVersion"] = "policy/v1"  # which `render_manifests` makes older
     assert found == wanted
 
 

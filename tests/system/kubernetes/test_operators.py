@@ -10,25 +10,25 @@ from raftchaos.subprocesses.launch import free_port
 from raftchaos.telemetry.catalogue.operator import METRICS
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import RESOURCES
-from tests.support.real_kubernetes.operator_driver import NOBODY, World, document
+from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource
 
 Json = dict[str, Any]
 
 SCENARIOS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/chaosscenarios.raftchaos.io"
 
 
-def values(world: World, name: str, port: int = 0) -> dict[tuple[str, ...], float]:
+def values(world: OperatorDriver, name: str, port: int = 0) -> dict[tuple[str, ...], float]:
     """The samples of a metric, by the values of its labels."""
     families = text_string_to_metric_families(world.ask("/metrics", port))
     return {tuple(sample.labels.values()): sample.value
             for family in families for sample in family.samples if sample.name == name}  # fmt: skip
 
 
-def leads(world: World, port: int = 0) -> bool:
+def leads(world: OperatorDriver, port: int = 0) -> bool:
     return values(world, "raftchaos_operator_leader", port) == {(): 1.0}
 
 
-def test_the_metrics_are_those_of_the_catalogue(world: World) -> None:
+def test_the_metrics_are_those_of_the_catalogue(world: OperatorDriver) -> None:
     world.apply("measured", seconds=600)
     world.wait("measured", "Running")
     wait_until(lambda: leads(world), 30, "it leads")
@@ -44,7 +44,7 @@ def test_the_metrics_are_those_of_the_catalogue(world: World) -> None:
     assert ("measured", "default") not in values(world, "raftchaos_operator_orchestration_step")
 
 
-def test_of_two_operators_one_acts_and_the_other_takes_over(world: World) -> None:
+def test_of_two_operators_one_acts_and_the_other_takes_over(world: OperatorDriver) -> None:
     wait_until(lambda: leads(world), 30, "it leads")
     port = free_port()
     second = world.another(port, host="another")
@@ -67,16 +67,16 @@ def test_of_two_operators_one_acts_and_the_other_takes_over(world: World) -> Non
         second.wait(10)
 
 
-def test_an_operator_of_some_namespaces_leaves_others_alone(world: World) -> None:
+def test_an_operator_of_some_namespaces_leaves_others_alone(world: OperatorDriver) -> None:
     for name in ("mine", "yours"):
         world.api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
     world.stop()
     world.start("--namespace", "mine", "--namespace", "yours")
     try:
-        world.apply("left", **NOBODY)
+        world.apply("left", **NO_TARGETS_SPEC)
         for name in ("mine", "yours"):
-            spec = {"steps": [{"name": "a", "scenario": "latency"}], **NOBODY}
-            world.api.create(document({"name": "taken", "namespace": name}, spec))
+            spec = {"steps": [{"name": "a", "scenario": "latency"}], **NO_TARGETS_SPEC}
+            world.api.create(experiment_resource({"name": "taken", "namespace": name}, spec))
             there = RESOURCES.replace("default", name)
             wait_until(lambda at=there: world.api.get(f"{at}/taken")["status"]["phase"] == "Completed", 30, "it ran")
         assert "status" not in world.read("left")
@@ -86,7 +86,7 @@ def test_an_operator_of_some_namespaces_leaves_others_alone(world: World) -> Non
     world.wait("left", "Completed")
 
 
-def test_without_the_definition_of_scenarios_all_else_runs_and_it_is_said_once(world: World) -> None:
+def test_without_the_definition_of_scenarios_all_else_runs_and_it_is_said_once(world: OperatorDriver) -> None:
     definition = world.api.get(SCENARIOS)
     world.api.ask("DELETE", SCENARIOS)
     faults = [{"name": "a", "scenario": "slow-network", "durationSeconds": 1}]

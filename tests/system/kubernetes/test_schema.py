@@ -9,12 +9,12 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.documents import ChaosOrchestration
-from raftchaos.model.fitting import read
-from raftchaos.operator.crds import crds
-from raftchaos.operator.registration import WEBHOOK
+from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.operator.crds import build_crds
+from raftchaos.operator.registration import WEBHOOK_CONFIG_PATH
 from tests.support.processes.cluster_driver import ApiError
-from tests.support.real_kubernetes.operator_driver import World, document
-from tests.support.real_kubernetes.schema_bounds import Case, cases
+from tests.support.real_kubernetes.operator_driver import OperatorDriver, experiment_resource
+from tests.support.real_kubernetes.schema_bounds import BoundaryCase, boundary_cases
 
 Json = dict[str, Any]
 
@@ -22,17 +22,17 @@ STEP = {"name": "a", "scenario": "latency"}
 
 
 @pytest.fixture(scope="module", autouse=True)
-def nobody_is_asked(world: World) -> Iterator[None]:
-    webhook = world.api.get(WEBHOOK)
-    world.api.ask("DELETE", WEBHOOK)
+def nobody_is_asked(world: OperatorDriver) -> Iterator[None]:
+    webhook = world.api.get(WEBHOOK_CONFIG_PATH)
+    world.api.ask("DELETE", WEBHOOK_CONFIG_PATH)
     yield
     world.api.create({**webhook, "metadata": {"name": webhook["metadata"]["name"]}})
 
 
-def _refusal(world: World, spec: Json, name: str = "tried") -> str:
+def _refusal(world: OperatorDriver, spec: Json, name: str = "tried") -> str:
     """Why the server would refuse a spec; empty if it takes it."""
     try:
-        world.api.create(document({"name": name}, spec), "?dryRun=All&fieldValidation=Strict")
+        world.api.create(experiment_resource({"name": name}, spec), "?dryRun=All&fieldValidation=Strict")
     except ApiError as error:
         if error.status in (400, 422):
             return str(error.body["message"])
@@ -43,7 +43,7 @@ def _refusal(world: World, spec: Json, name: str = "tried") -> str:
 def _invalid(spec: Json, name: str = "tried") -> str:
     """Why a file with this spec is refused; empty if it is taken."""
     try:
-        read(ChaosOrchestration, document({"name": name}, spec))
+        parse_model_or_raise(ChaosOrchestration, experiment_resource({"name": name}, spec))
     except InvalidDocument as error:
         return str(error)
     return ""
@@ -54,9 +54,9 @@ def _alone(spec: Json) -> Json:
     return {name: value for name, value in spec.items() if name != "steps" or "explore" not in spec}
 
 
-def test_the_server_keeps_every_bound_of_the_language(world: World) -> None:
-    schema = crds()[0]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
-    tried = [Case(case.place, _alone(case.good), _alone(case.bad)) for case in cases(schema)]
+def test_the_server_keeps_every_bound_of_the_language(world: OperatorDriver) -> None:
+    schema = build_crds()[0]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
+    tried = [BoundaryCase(case.place, _alone(case.good), _alone(case.bad)) for case in boundary_cases(schema)]
     found = [case for case in tried if not _invalid(case.good)]  # others break a rule between fields
     assert len(found) > 95
     for case in found:
@@ -81,13 +81,13 @@ def test_the_server_keeps_every_bound_of_the_language(world: World) -> None:
         ({"sted": 1}, "sted"),
     ],
 )
-def test_the_server_refuses_in_the_words_of_the_command_line(world: World, more: Json, words: str) -> None:
+def test_the_server_refuses_in_the_words_of_the_command_line(world: OperatorDriver, more: Json, words: str) -> None:
     spec = {"steps": [STEP], **more}
     assert words in _invalid(spec)
     assert words in _refusal(world, spec)
 
 
-def test_the_name_is_one_that_a_cluster_takes(world: World) -> None:
+def test_the_name_is_one_that_a_cluster_takes(world: OperatorDriver) -> None:
     spec = {"steps": [STEP]}
     assert _refusal(world, spec, "a" * 63) == _invalid(spec, "a" * 63) == ""
     for name in ("a.b", "a" * 64):

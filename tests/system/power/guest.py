@@ -16,14 +16,14 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.agent.data_directory import Identity
+from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
-from tests.support.processes.virtual_machine import say
+from tests.support.processes.virtual_machine import send_to_host
 from tests.system.power.virtual_machine import DISK
 
 PATIENCE = 180
@@ -96,7 +96,7 @@ def load() -> None:
     fault = orchestration("parallel", [outage("long", 600)], {"names": ["cluster-1"]}, safety={"deadlineSeconds": 3600})
     groups[0].submit(fault, "fault")
     wait_until(lambda: groups[0].probe() == 503, PATIENCE, "the fault is on")
-    say(fault="on", undo=_to_undo(groups[0].peers[0].data))
+    send_to_host(fault="on", undo=_to_undo(groups[0].peers[0].data))
     for group in groups:
         for number in range(len(group.peers)):
             threading.Thread(target=_write, args=(group, number), daemon=True).start()
@@ -110,9 +110,9 @@ def _write(group: Group, client: int) -> None:
         try:
             peer.post("/api/v1/tasks", {"document": NOBODY, "id": task}, timeout=30)
         except (OSError, ApiError) as error:
-            say(unanswered=task, why=str(error))
+            send_to_host(unanswered=task, why=str(error))
             continue
-        say(answered=task, by=group.name)
+        send_to_host(answered=task, by=group.name)
         time.sleep(PACE)
 
 
@@ -132,29 +132,29 @@ def look(answered: str) -> None:
     """Starts everything from what the disk has, and tells what is missing of what was answered before."""
     wanted: dict[str, list[str]] = json.loads(Path(answered).read_text())
     three, single = Group(*THREE_PEERS), Group(*SINGLE_PEER)
-    say(undo=_to_undo(three.peers[0].data), when="before")
+    send_to_host(undo=_to_undo(three.peers[0].data), when="before")
     for group in (three, single):
         for peer in group.peers:
             peer.log.write_bytes(b"")
         group.start(found=False)
     wait_until(lambda: _registered_again(three), PATIENCE, "the peers have registered again", LOOK)
     three.wait_ready()
-    say(undo=_to_undo(three.peers[0].data), when="after", proxy=three.probe())
+    send_to_host(undo=_to_undo(three.peers[0].data), when="after", proxy=three.probe())
     view = three.cluster.wait_task("fault", PATIENCE)
-    say(fault=view["steps"][0]["runs"][0]["status"], verdict=view["verdict"])
+    send_to_host(fault=view["steps"][0]["runs"][0]["status"], verdict=view["verdict"])
     for peer in three.peers:
-        say(peer=peer.name, missing=_missing(peer, wanted["cluster"]), output=peer.output())
-    say(hashes=wait_until(lambda: _agreement(three), PATIENCE, "the peers agree", LOOK))
+        send_to_host(peer=peer.name, missing=_missing(peer, wanted["cluster"]), output=peer.output())
+    send_to_host(hashes=wait_until(lambda: _agreement(three), PATIENCE, "the peers agree", LOOK))
     (alone,) = single.peers
     wait_until(alone.ready, PATIENCE, "the single peer is ready", LOOK)
-    say(peer=alone.name, missing=_missing(alone, wanted["single"]), output=alone.output())
+    send_to_host(peer=alone.name, missing=_missing(alone, wanted["single"]), output=alone.output())
 
 
 def _registered_again(group: Group) -> bool:
     """Each has registered its second start, which it does when there is nothing to undo."""
     nodes = {node["name"]: node["incarnation"] for node in group.peers[0].get("/api/v1/nodes")["nodes"]}
     return all(
-        nodes[peer.name] == read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, Identity).incarnation
+        nodes[peer.name] == read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, StoredIdentity).incarnation
         for peer in group.peers
     )
 
@@ -163,7 +163,7 @@ def _missing(peer: PeerProcess, tasks: list[str]) -> list[str]:
     known: set[str] = set()
     after = ""
     while True:
-        page = peer.get(f"/api/v1/tasks?consistency=strong&limit={limits.PAGE}&after={after}", 30)
+        page = peer.get(f"/api/v1/tasks?consistency=strong&limit={limits.MAX_PAGE_SIZE}&after={after}", 30)
         known.update(task["id"] for task in page["tasks"])
         after = page["next"]
         if not after:
@@ -200,7 +200,7 @@ def clock() -> None:
     _experiment(group, "due", orchestration("parallel", [outage("one", 6)], safety=minute), "+1 hour")
     _experiment(group, "early", orchestration("parallel", [outage("one", 6)], safety=minute), "-1 hour")
     wait_until(lambda: told[-1:] == [200], PATIENCE, "it is told that no fault is on")
-    say(done=group.peers[0].output())
+    send_to_host(done=group.peers[0].output())
 
 
 def _experiment(group: Group, task: str, document: dict[str, Any], step: str) -> None:
@@ -210,11 +210,11 @@ def _experiment(group: Group, task: str, document: dict[str, Any], step: str) ->
     wait_until(lambda: group.probe() == 503, PATIENCE, "the fault is on", 0.01)
     before = time.time()
     subprocess.run(["date", "-s", step], check=True, stdout=subprocess.DEVNULL, timeout=10)
-    say(stepped=task, seconds=round(time.time() - before))
+    send_to_host(stepped=task, seconds=round(time.time() - before))
     view = group.cluster.wait_task(task, PATIENCE)
     runs = [run["status"] for step in view["steps"] for run in step["runs"]]
     (node,) = group.peers[0].get("/api/v1/nodes")["nodes"]
-    say(ended=task, verdict=view["verdict"], reason=view["reason"], runs=runs, node=node["status"])
+    send_to_host(ended=task, verdict=view["verdict"], reason=view["reason"], runs=runs, node=node["status"])
 
 
 def _watch(group: Group, told: list[int | str]) -> None:
@@ -222,7 +222,7 @@ def _watch(group: Group, told: list[int | str]) -> None:
     while True:
         now = group.probe()
         if told[-1:] != [now]:
-            say(proxy=now)
+            send_to_host(proxy=now)
             told.append(now)
         time.sleep(0.05)
 
@@ -234,4 +234,4 @@ if __name__ == "__main__":
         ACTS[sys.argv[1]](*sys.argv[2:])
     except (AssertionError, OSError, RaftchaosError, ApiError, LookupError, subprocess.SubprocessError):
         logs = {str(log): log.read_text(errors="replace")[-4000:] for log in DISK.glob("*/*.log")}
-        say(failed=traceback.format_exc(), logs=logs)
+        send_to_host(failed=traceback.format_exc(), logs=logs)

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from tests.support.processes.virtual_machine import Said
+from tests.support.processes.virtual_machine import GuestMessage
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing
 
 PATIENCE = 400.0
-BOUND = 3 * (limits.LEASE + limits.REVERT)
+BOUND = 3 * (limits.LEASE_SECONDS + limits.REVERT_BUDGET)
 HOUR = 3600
 SECONDS = 6
 """How long the faults are to last."""
@@ -34,7 +34,7 @@ def test_setting_the_clock_changes_nothing(require: Callable[[bool, str], None],
     assert "leaseEnded" not in output, output
 
 
-def assert_fault(machine: VirtualMachine, stepped: Said) -> None:
+def assert_fault(machine: VirtualMachine, stepped: GuestMessage) -> None:
     """Seen from outside, by the clock of this machine: the fault stayed on over the step, and ended in time."""
     changes = machine.said(proxy=...)
     on = [one for one in changes if one.at <= stepped.at + 1][-1]

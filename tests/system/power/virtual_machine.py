@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.support.processes.virtual_machine import PROJECT, Guest
+from tests.support.processes.virtual_machine import PROJECT_ROOT, Guest
 
 DISK: Final = Path("/mnt")
 """Where the guest has its disk."""
@@ -56,7 +56,7 @@ class VirtualMachine(Guest):
 
     def command(self) -> list[str]:
         init = self.folder / "init"
-        init.write_text(_INIT.format(disk=DISK, project=PROJECT, **self._run))
+        init.write_text(_INIT.format(disk=DISK, project=PROJECT_ROOT, **self._run))
         init.chmod(0o755)
         options = f"""mem={self.megabytes}M root=/dev/root rootfstype=hostfs rootflags=/ ro ubd0={self.disk}
             init={init} con=null con0=fd:0,fd:1 ssl=null quiet"""

@@ -9,7 +9,7 @@ import yaml
 
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration
-from tests.support.services.real_servers import running
+from tests.support.services.real_servers import running_server
 
 NGINX = """
 daemon off; master_process off; pid {folder}/pid; error_log stderr;
@@ -54,8 +54,8 @@ def test_retries_an_open_breaker_and_the_time_to_detect(cluster: Cluster, tmp_pa
         for name, port in (("retried", retried), ("broken", broken))
     ]
     with (
-        running(tmp_path, shop, "nginx", "-p", str(tmp_path), "-c", "nginx.conf"),
-        running(tmp_path, monitoring, *prometheus(tmp_path, retried, monitoring)),
+        running_server(tmp_path, shop, "nginx", "-p", str(tmp_path), "-c", "nginx.conf"),
+        running_server(tmp_path, monitoring, *prometheus(tmp_path, retried, monitoring)),
     ):
         cluster.start(1, lambda name: proxies)
         step = {

@@ -12,7 +12,7 @@ import pytest
 import redis
 from msgspec.structs import replace
 
-from raftchaos.model.ledger import Ledger
+from raftchaos.model.ledger import WriteAuditSpec
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import NothingToVerify, StoreRequestFailed, StoreTlsFailed
 from raftchaos.subprocesses.launch import free_port
@@ -49,7 +49,7 @@ def _sql(port: int, text: str) -> bool:
 
 
 def load_of(url: str) -> LoadParameters:
-    return LoadParameters(url=url, requests_per_second=1, verify=False, ledger=Ledger(settle_seconds=0))
+    return LoadParameters(url=url, requests_per_second=1, verify=False, ledger=WriteAuditSpec(settle_seconds=0))
 
 
 @pytest.mark.parametrize("login", LOGINS)
@@ -72,7 +72,7 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
     with real_servers.redis(tmp_path) as primary, redis.Redis(port=primary) as client:
         client.config_set("requirepass", "secret")
         (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n{login}\n")
-        with real_servers.running(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
+        with real_servers.running_server(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
             load = load_of(f"redis+sentinel://:secret@127.0.0.1:{port}/shop")
             found = await write_and_verify(load, between=lambda: client.rpop(client.keys()[0], 2))
         assert anomaly_ranges(found) == [((9, 10),), (), (), ()]
@@ -82,7 +82,7 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
 async def test_a_redis_with_tls(tmp_path: Path) -> None:
     port, (certificate, key) = free_port(), write_certificate(tmp_path)
     tls = ["--tls-port", str(port), "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no"]
-    with real_servers.running(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
+    with real_servers.running_server(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
         load = load_of(f"rediss://127.0.0.1:{port}/2")
         assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
         failure = (await write_and_verify(replace(load, verify=True), 1)).failure
@@ -113,7 +113,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
         raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as proxy,
     ):
         brokers.do("topic_create", b"ledger", 2, 3)
-        load = replace(load_of(f"kafka://{proxy.address}/ledger"), ledger=Ledger(settle_seconds=0, retries=1))
+        load = replace(load_of(f"kafka://{proxy.address}/ledger"), ledger=WriteAuditSpec(settle_seconds=0, retries=1))
         assert anomaly_ranges(await write_and_verify(load, 3)) == [(), (), (), ()]
         with proxy.kafka_error(error="request_timed_out"):
             found = await write_and_verify(replace(load, timeout_seconds=30), 2)

@@ -29,20 +29,20 @@ from raftchaos.model.probe_failures import (
     UnsupportedResultType,
 )
 from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.probes.asking import Allowed
+from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
-from raftchaos.probes.serving import question_of, reading
+from raftchaos.probes.serving import create_prober, run_probe_once
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import nginx as nginx_server
-from tests.support.services.real_servers import running
+from tests.support.services.real_servers import running_server
 
 
 def asked(type_: str, parameters: dict[str, Any], **expect: Any) -> ProbeFailure | None:
     probe = ResolvedProbe(type_, type_, parameters, expect, timeout_seconds=30.0)
 
     async def ask() -> ProbeResult:
-        result = await reading("", probe, question_of(probe, Allowed()))
+        result = await run_probe_once("", probe, create_prober(probe, ProbePolicy()))
         await asyncio.sleep(0.05)  # the loop closes the connection afterwards
         return result
 
@@ -133,7 +133,9 @@ def alertmanager(tmp_path: Path) -> Iterator[str]:
     (tmp_path / "am.yml").write_text(yaml.safe_dump({"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}))
     port = free_port()
     words = ["--config.file=am.yml", "--storage.path=am", "--cluster.listen-address=", "--web.ui-path=."]
-    with running(tmp_path, port, "prometheus-alertmanager", *words, f"--web.listen-address=127.0.0.1:{port}") as there:
+    with running_server(
+        tmp_path, port, "prometheus-alertmanager", *words, f"--web.listen-address=127.0.0.1:{port}"
+    ) as there:
         yield there
 
 
@@ -153,7 +155,7 @@ def telling(tmp_path: Path, alertmanager: str) -> Iterator[str]:
         "--rules.alert.resend-delay=1s",
         f"--web.listen-address=127.0.0.1:{port}",
     ]
-    with running(tmp_path, port, "prometheus", *words) as there:
+    with running_server(tmp_path, port, "prometheus", *words) as there:
         yield there
 
 
@@ -196,26 +198,26 @@ def test_alerts(prometheus: str, alertmanager: str) -> None:
 async def test_an_alert_is_not_over_because_its_prometheus_is(tmp_path: Path, alertmanager: str) -> None:
     """An Alertmanager takes it for over when it has not heard of it for some time."""
     probe = ResolvedProbe("a", "alert", {"url": f"http://{alertmanager}", "names": ["Fires"]}, {}, timeout_seconds=30.0)
-    question = question_of(probe, Allowed())
+    question = create_prober(probe, ProbePolicy())
 
     async def changed(before: str) -> str:
         async with asyncio.timeout(60):
-            while (outcome := (await reading("", probe, question)).outcome) == before:  # noqa: ASYNC110 - of a server
+            while (outcome := (await run_probe_once("", probe, question)).outcome) == before:  # noqa: ASYNC110 - of a server
                 await asyncio.sleep(0.2)
         return outcome
 
     with telling(tmp_path, alertmanager):
         assert await changed("ok") == "bad"
     assert await changed("bad") == "unknown"
-    assert (await reading("", probe, question)).outcome == "unknown"
+    assert (await run_probe_once("", probe, question)).outcome == "unknown"
 
 
 async def test_an_alert_that_is_pending_again_and_again_is_reported(prometheus: str) -> None:
     probe = ResolvedProbe("a", "alert", {"url": f"http://{prometheus}", "names": ["Flaps"]}, {}, timeout_seconds=30.0)
-    question = question_of(probe, Allowed())
+    question = create_prober(probe, ProbePolicy())
     flapping = AlertFlapping("Flaps", "", times_pending=3)
     async with asyncio.timeout(90):
-        while (await reading("", probe, question)).failure != flapping:  # noqa: ASYNC110 - of a server
+        while (await run_probe_once("", probe, question)).failure != flapping:  # noqa: ASYNC110 - of a server
             await asyncio.sleep(0.2)
 
 

@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from raftchaos.report import rendered
+from raftchaos.report import render_reports
 from tests.support.processes.browser_driver import chromium
 from tests.support.report import experiment_reports
 
@@ -18,7 +18,7 @@ VERDICT = "document.getElementById('verdict').innerText"
 async def test_a_person_reads_verdict_and_charts(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(shutil.which("chromium") is not None, "chromium (install the package chromium)")
     page = tmp_path / "report.html"
-    page.write_text(rendered(experiment_reports.failed(), form="html"))
+    page.write_text(render_reports(experiment_reports.failed_report(), form="html"))
     async with chromium(tmp_path / "profile") as browser:
         await browser.open(page.as_uri())
         for pixels in (1280, 400):

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from raftchaos.identity.certificates import split, validity
+from raftchaos.identity.certificates import load_certificates, validity_of
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import curl, write_trusted_cas
 
@@ -27,29 +27,31 @@ def short_lived(cluster: Cluster, count: int, seconds: float) -> Cluster:
 
 def certificate(peer: PeerProcess) -> x509.Certificate:
     """The peer's present one."""
-    return split((peer.data / "identity" / "peer.pem").read_bytes())[0]
+    return load_certificates((peer.data / "identity" / "peer.pem").read_bytes())[0]
 
 
 def test_certificates_are_renewed_while_the_leader_is_killed(cluster: Cluster) -> None:
     short_lived(cluster, 3, 20)
-    before = {peer.name: certificate(peer).serial_number for peer in cluster.running()}
+    before = {peer.name: certificate(peer).serial_number for peer in cluster.is_valid()}
     leader = cluster.leader()
     leader.kill()
-    others = cluster.running()
+    others = cluster.is_valid()
     wait_until(lambda: all(certificate(peer).serial_number != before[peer.name] for peer in others), 40, "renewed")
     cluster.leader(among=others)
     others[0].post("/api/v1/nodes/node-1/drain")
     leader.start()
     cluster.wait_ready()
-    assert validity(certificate(leader)).ends > time.time()
+    assert validity_of(certificate(leader)).not_after > time.time()
 
 
 def test_a_cluster_whose_certificates_all_ended_starts_again(cluster: Cluster) -> None:
     short_lived(cluster, 3, 4)
-    for peer in cluster.running():
+    for peer in cluster.is_valid():
         peer.kill()
     wait_until(
-        lambda: all(validity(certificate(peer)).ends < time.time() for peer in cluster.peers.values()), 15, "ended"
+        lambda: all(validity_of(certificate(peer)).not_after < time.time() for peer in cluster.peers.values()),
+        15,
+        "ended",
     )
     for peer in cluster.peers.values():
         peer.start()
@@ -65,10 +67,10 @@ def test_an_observer_whose_certificate_ended_comes_back_by_itself_with_its_key(c
     wait_until(observer.ready, 30, "the observer is ready")
     key = certificate(observer).public_key()
     observer.kill()
-    wait_until(lambda: validity(certificate(observer)).ends < time.time(), 15, "ended")
+    wait_until(lambda: validity_of(certificate(observer)).not_after < time.time(), 15, "ended")
     observer.start(extra=words)
     wait_until(observer.ready, 60, "the observer is back")
-    wait_until(lambda: validity(certificate(observer)).ends > time.time(), 30, "it has a new certificate")
+    wait_until(lambda: validity_of(certificate(observer)).not_after > time.time(), 30, "it has a new certificate")
     assert certificate(observer).public_key() == key
 
 
@@ -77,12 +79,12 @@ def test_the_ca_is_replaced_while_the_cluster_works(cluster: Cluster) -> None:
     peer = cluster["node-2"]
     old = peer.get("/api/v1/authority")["authorities"][0]["fingerprint"]
     wait_until(
-        lambda: all(list((one.data / "identity").glob("authority-*.key")) for one in cluster.running()), 20, "keys"
+        lambda: all(list((one.data / "identity").glob("authority-*.key")) for one in cluster.is_valid()), 20, "keys"
     )
     new = peer.post("/api/v1/authority/rotate")["fingerprint"]
 
     def done() -> bool:
-        found = [one.get("/api/v1/authority") for one in cluster.running()]
+        found = [one.get("/api/v1/authority") for one in cluster.is_valid()]
         return all([each["fingerprint"] for each in one["authorities"]] == [new] for one in found)
 
     wait_until(done, 40, "the old CA is trusted no more")

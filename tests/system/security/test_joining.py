@@ -19,12 +19,12 @@ import pytest
 from cryptography import x509
 
 from raftchaos.errors import Conflict, RaftchaosError, Unauthenticated
-from raftchaos.identity.certificates import Authority, key_bytes, new_key, request_for, split
-from raftchaos.identity.subjects import PEER, Subject, parse
-from raftchaos.identity.tokens import JOIN_PREFIX, new_join_token, read_join_token
+from raftchaos.identity.certificates import CertificateAuthority, create_csr, key_to_pem, load_certificates, new_key
+from raftchaos.identity.subjects import PEER, Subject, parse_subject_uri
+from raftchaos.identity.tokens import JOIN_PREFIX, new_join_token, parse_join_token
 from raftchaos.model.api.cluster import JoinBody
-from raftchaos.peer.joining import ask_with_token
-from raftchaos.peer.start import JOIN_TOKEN
+from raftchaos.peer.joining import join_with_token
+from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import assert_join_refused, create_join_token
@@ -46,14 +46,14 @@ def reachable(peer: PeerProcess) -> tuple[str, ...]:
 def join(cluster: Cluster, name: str, port: int, token: str, *, far: bool = False) -> PeerProcess:
     """Starts a peer that joins at this API port with a token, `far`: where other machines reach it."""
     peer = cluster.peers[name] = PeerProcess(name, cluster.root)
-    before = os.environ.get(JOIN_TOKEN)
-    os.environ[JOIN_TOKEN] = token
+    before = os.environ.get(JOIN_TOKEN_VARIABLE)
+    os.environ[JOIN_TOKEN_VARIABLE] = token
     try:
         return peer.start(join=port, extra=reachable(peer) if far else ())
     finally:
-        os.environ.pop(JOIN_TOKEN)
+        os.environ.pop(JOIN_TOKEN_VARIABLE)
         if before is not None:
-            os.environ[JOIN_TOKEN] = before
+            os.environ[JOIN_TOKEN_VARIABLE] = before
 
 
 def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluster) -> None:
@@ -72,7 +72,7 @@ def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluste
     found = re.search(rb"RAFTCHAOS_JOIN_TOKEN=(\S+) raftchaos peer --join (\S+)", said)
     assert found is not None, said
     token = found[1].decode()
-    assert read_join_token(token).text == token
+    assert parse_join_token(token).text == token
     assert JOIN_PREFIX + "." not in peer.output()
     second = join(cluster, "node-2", peer.api, token, far=True)
     wait_until(second.ready, 30, "the second peer is ready")
@@ -84,7 +84,7 @@ def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluste
             environments = [child.environ() for child in second.children()]
         except psutil.NoSuchProcess:  # it looks at its machine by tools that end at once
             return False
-        return len(environments) == 2 and all(JOIN_TOKEN not in environment for environment in environments)
+        return len(environments) == 2 and all(JOIN_TOKEN_VARIABLE not in environment for environment in environments)
 
     wait_until(hold_none, 10, "proxy and reaper run without the token")
     os.close(terminal)
@@ -93,7 +93,7 @@ def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluste
 def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, founder: PeerProcess) -> None:
     single, many = create_join_token(founder, single=True), create_join_token(founder)
     revoked, ended = create_join_token(founder), create_join_token(founder, seconds=0.5)
-    founder.delete(f"/api/v1/tokens/{read_join_token(revoked).id}")
+    founder.delete(f"/api/v1/tokens/{parse_join_token(revoked).id}")
     for name, token in (("node-2", single), ("node-3", many)):
         wait_until(join(cluster, name, founder.api, token).ready, 40, f"{name} is ready")
     assert_join_refused(
@@ -116,23 +116,23 @@ def test_a_join_token_gets_nobody_the_certificate_of_a_peer(cluster: Cluster, fo
     second = join(cluster, "node-2", founder.api, single)
     wait_until(second.ready, 40, "node-2 is ready")
     for victim in (founder, second):
-        certificate = split((victim.data / "identity" / "peer.pem").read_bytes())[0]
+        certificate = load_certificates((victim.data / "identity" / "peer.pem").read_bytes())[0]
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        subject = parse(names.get_values_for_type(x509.UniformResourceIdentifier)[0])
+        subject = parse_subject_uri(names.get_values_for_type(x509.UniformResourceIdentifier)[0])
         assert subject is not None
         before = founder.get(f"/api/v1/nodes/{victim.name}")
-        request = request_for(new_key(), victim.name).decode()
+        request = create_csr(new_key(), victim.name).decode()
         body = JoinBody(victim.name, subject.id, "127.0.0.1:1", "127.0.0.1:2", request=request)
         for token in (single, create_join_token(founder)):
             with pytest.raises(RaftchaosError) as error:
-                asyncio.run(ask_with_token(f"127.0.0.1:{founder.api}", read_join_token(token), body, now=time.time()))
+                asyncio.run(join_with_token(f"127.0.0.1:{founder.api}", parse_join_token(token), body, now=time.time()))
             assert isinstance(error.value, Conflict | Unauthenticated), error.value
         after = founder.get(f"/api/v1/nodes/{victim.name}")
         assert (after["raftAddress"], after["apiAddress"]) == (before["raftAddress"], before["apiAddress"])
 
 
 def test_a_wrong_fingerprint_is_told_before_anything_is_said(cluster: Cluster, founder: PeerProcess) -> None:
-    good = read_join_token(create_join_token(founder))
+    good = parse_join_token(create_join_token(founder))
     wrong = new_join_token("0" * 64)
     assert_join_refused(join(cluster, "node-2", founder.api, wrong.text), "nothing was sent")
     mixed = f"{JOIN_PREFIX}.{good.fingerprint}.{wrong.text.split('.')[2]}"
@@ -146,11 +146,11 @@ class Impostor:
     def __init__(self, folder: Path, shown: bytes) -> None:
         self.heard = b""
         self.met = 0
-        mine = Authority.create("c" * 32)
+        mine = CertificateAuthority.create("c" * 32)
         key = new_key()
         subject = Subject("c" * 32, PEER, ("node-1",), "d" * 32)
-        chain = mine.sign(request_for(key, "node-1"), subject, hosts=[], now=time.time(), seconds=3600)
-        (folder / "impostor.pem").write_bytes(key_bytes(key) + chain + shown)
+        chain = mine.sign(create_csr(key, "node-1"), subject, hosts=[], now=time.time(), seconds=3600)
+        (folder / "impostor.pem").write_bytes(key_to_pem(key) + chain + shown)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(folder / "impostor.pem")
         self._socket = socket.create_server(("127.0.0.1", free_port()))

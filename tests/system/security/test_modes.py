@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.config import peer_settings
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.peer.start import run_peer
 from tests.support.processes.cluster_driver import Cluster, wait_until
 
@@ -57,7 +57,7 @@ def test_a_data_directory_in_which_others_may_write_is_refused(tmp_path: Path, f
     folder = tmp_path / "data"
     folder.mkdir()
     folder.chmod(0o777)
-    with pytest.raises(MachineUnusable) as error:
+    with pytest.raises(HostEnvironmentError) as error:
         run_peer(peer_settings({"name": "a", "data-dir": str(folder), **flags}))
     assert error.value.hint == f"chmod 700 {folder}"
     assert not list(folder.iterdir())

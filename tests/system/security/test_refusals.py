@@ -19,10 +19,10 @@ import pytest
 from raftchaos.consensus import codec
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity
-from raftchaos.identity.local import socket_of
+from raftchaos.identity.local import find_socket
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
-from raftchaos.records.wire import SIZE
+from raftchaos.records.wire import LENGTH_PREFIX
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas
 from tests.system.torture.machines import build_wall_clock
@@ -112,8 +112,8 @@ def raft_hello(to: PeerProcess, context: ssl.SSLContext, me: PeerIdentity) -> An
         secure.sendall(handshake.encode(Hello(me, to=to.name)))
         try:
             stream = secure.makefile("rb")
-            head = stream.read(SIZE.size)
-            return codec.loads(stream.read(SIZE.unpack(head)[0])) if len(head) == SIZE.size else None
+            head = stream.read(LENGTH_PREFIX.size)
+            return codec.loads(stream.read(LENGTH_PREFIX.unpack(head)[0])) if len(head) == LENGTH_PREFIX.size else None
         except (ConnectionError, ssl.SSLError):
             return None
 
@@ -210,7 +210,7 @@ def test_pages_of_other_sites_are_refused_even_with_a_good_token(
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     token = peer.post("/api/v1/tokens", {"name": "ci", "role": "admin"})["token"].partition("@")[0]
     header = ("-H", f"Authorization: Bearer {token}")
-    path_of_socket = str(socket_of(f"127.0.0.1:{peer.api}"))
+    path_of_socket = str(find_socket(f"127.0.0.1:{peer.api}"))
     local = ["curl", "-sS", "-m", "10", "-o", "/dev/null", "-w", "%{http_code}", "--unix-socket", path_of_socket]
     for words in OTHER_SITES:
         path = "/api/v1/halt" if "POST" in words else "/api/v1/status"
@@ -238,7 +238,7 @@ def test_a_member_that_is_started_insecurely_finds_no_secure_one_and_the_other_w
 
 def test_the_socket_that_a_killed_peer_has_left_is_replaced(cluster: Cluster) -> None:
     peer = cluster.start(1)["node-1"]
-    path = socket_of(f"127.0.0.1:{peer.api}")
+    path = find_socket(f"127.0.0.1:{peer.api}")
     assert path is not None
     peer.kill()
     assert path.is_socket(), "nobody was there to take it away"

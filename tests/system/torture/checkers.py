@@ -28,7 +28,7 @@ from tests.system.torture.history import (
     Span,
 )
 
-BOUND = (limits.LEASE + limits.REVERT) * limits.FAILURE_MARGIN
+BOUND = (limits.LEASE_SECONDS + limits.REVERT_BUDGET) * limits.CLOCK_DRIFT_FACTOR
 """Seconds after which nothing may be on at a node that has no quorum, or in a cluster that is halted."""
 MARGIN = 1.0
 """For a machine that is busy."""

@@ -17,8 +17,8 @@ from tests.system.torture.machines import Machine
 
 def crowd(machine: Machine, name: str, count: int, seconds: float) -> Iterator[dict[str, Any]]:
     """The tasks that put so many faults, at most 100, on one node for so long. Their ids begin with the name."""
-    for first in range(0, count, limits.SCENARIO_FAULTS):
-        faults = [_fault(machine, number) for number in range(first, min(count, first + limits.SCENARIO_FAULTS))]
+    for first in range(0, count, limits.MAX_SCENARIO_FAULTS):
+        faults = [_fault(machine, number) for number in range(first, min(count, first + limits.MAX_SCENARIO_FAULTS))]
         step = {"name": "crowd", "scenario": "crowd", "durationSeconds": seconds}
         scenario = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosScenario", "metadata": {"name": "crowd"}}
         document = orchestration("parallel", [step], {"names": [machine.name]}, safety={"deadlineSeconds": DEADLINE})

@@ -41,7 +41,7 @@ ALWAYS = {"main", "proxy", "reaper"}  # the others come with traffic, a steady s
 MOST = Counter([*PARTS, "reading", "reading"])  # one of these forks, two wait for the next document
 
 
-class Theatre:
+class TortureEnvironment:
     """Five machines with their peers, and services behind their proxies. Use as a context manager."""
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class Theatre:
         """Whether the files stay for somebody to look at."""
         self._closing = contextlib.ExitStack()
 
-    def __enter__(self) -> Theatre:
+    def __enter__(self) -> TortureEnvironment:
         try:
             self.network = Network(PEERS)
             self._closing.callback(self.network.close)
@@ -225,7 +225,7 @@ class Theatre:
             if code:
                 found.append(f"{machine.name} ended with the exit code {code} after {now() - began:.1f} s")
         for machine in self.machines:
-            until = now() + limits.ENDING
+            until = now() + limits.SHUTDOWN_TIMEOUT
             while machine.processes() and now() < until:
                 time.sleep(LOOK)
             found += [f"{machine.name} left {process.cmdline()}" for process in machine.processes()]

@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 
 from raftchaos import limits
-from raftchaos.peer.start import JOIN_TOKEN
+from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from raftchaos.records import sealed
 from raftchaos.records.formats import RAFT_LOG
 from tests.system.torture.asking import API_PORT, Answer, Login, ask
@@ -110,7 +110,7 @@ class Machine:
             words += ["--join", f"{join}:{API_PORT}"]
         more = {"LD_PRELOAD": str(self._library), "WALL_CLOCK_OFFSET": str(self._offset)}
         if token:
-            more[JOIN_TOKEN] = token
+            more[JOIN_TOKEN_VARIABLE] = token
         with self.log.open("ab") as log:
             log.write(STARTED.encode())
             log.flush()
@@ -175,7 +175,7 @@ class Machine:
         """A graceful end of the peer, which the kernel bounds; its exit code."""
         assert self.process is not None
         self.process.terminate()
-        return self.process.wait(limits.ENDING + 5)
+        return self.process.wait(limits.SHUTDOWN_TIMEOUT + 5)
 
     def freeze(self) -> None:
         """SIGSTOP of main."""
@@ -230,8 +230,8 @@ class Machine:
         """
         path = self.data / "raft" / "log"
         start = len(RAFT_LOG.header)
-        at, body = list(sealed.records(path.read_bytes()[start:], start))[-1]
-        record = sealed.record(body)
+        at, body = list(sealed.iter_records(path.read_bytes()[start:], start))[-1]
+        record = sealed.encode_record(body)
         torn = record[: max(1, min(len(record) - 1, int(len(record) * part)))]
         with path.open("r+b") as file:
             file.truncate(at)

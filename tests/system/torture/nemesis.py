@@ -175,13 +175,13 @@ class Nemesis:
             self.say(f"{victim.name} is {'alive' if victim.running else 'dead'} with a full disk")
             victim.free_disk()
             until = now() + NOTICE_SECONDS
-            while victim.running and now() < until + limits.ENDING * victim.failing:
+            while victim.running and now() < until + limits.SHUTDOWN_TIMEOUT * victim.failing:
                 time.sleep(0.1)
         elif item.kind == "step clock":
             victim.set_clock(0)
         elif item.kind == "hang disk":
             victim.thaw_disk()  # one that was killed meanwhile ends only now
-            until = now() + limits.ENDING
+            until = now() + limits.SHUTDOWN_TIMEOUT
             while victim.running and now() < until and not _asked_at(victim, "GET", "/status").status:
                 time.sleep(0.1)
         elif item.kind.startswith("freeze"):
@@ -203,7 +203,7 @@ class Nemesis:
 
     def _see_others(self, victim: Machine, until: float) -> None:
         """Each other node answers while a disk hangs, once its node counts as gone. A checker looks at that."""
-        self._hurry.wait(limits.FAILURE_AFTER)
+        self._hurry.wait(limits.NODE_FAILURE_TIMEOUT)
         began = now()
         others = [machine for machine in self._machines.values() if machine is not victim]
         with ThreadPoolExecutor(len(others)) as pool:  # one that is slow takes no time from the others

@@ -17,7 +17,7 @@ import pytest
 
 from raftchaos import limits
 from tests.system.torture.checkers import check
-from tests.system.torture.environment import PEERS, Theatre
+from tests.system.torture.environment import PEERS, TortureEnvironment
 from tests.system.torture.history import ABSENT, FINAL, PROCESSES, RULES, History
 from tests.system.torture.nemesis import Nemesis
 from tests.system.torture.schedule import SHORT_SEED, Schedule, draw
@@ -38,13 +38,13 @@ def theatre(require: Callable[[bool, str], None]) -> Any:
         require(shutil.which(word) is not None, f"the command {word}: apt-get install {package}")
     require(Path("/usr/include/dlfcn.h").exists(), "the headers of the C library: apt-get install libc6-dev")
     require(Path("/dev/loop-control").exists(), "loop devices")
-    with Theatre() as made:
+    with TortureEnvironment() as made:
         yield made
 
 
 @pytest.mark.timeout(SECONDS + 600)
 @pytest.mark.flaky(reruns=0)  # a broken guarantee is one, also if it holds the next time
-def test_every_guarantee_holds_under_torture(theatre: Theatre) -> None:
+def test_every_guarantee_holds_under_torture(theatre: TortureEnvironment) -> None:
     schedule = draw(SEED, SECONDS, range(1, PEERS + 1))
     print(f"\ntorture with {schedule}", flush=True)
     nemesis = Nemesis(schedule, theatre.machines, theatre.network, theatre.history)
@@ -68,7 +68,7 @@ def test_every_guarantee_holds_under_torture(theatre: Theatre) -> None:
     assert not problems, f"seed {SEED}:\n" + "\n".join(problems[:40])
 
 
-def torture(theatre: Theatre, nemesis: Nemesis, schedule: Schedule) -> None:
+def torture(theatre: TortureEnvironment, nemesis: Nemesis, schedule: Schedule) -> None:
     """Clients, watchers and nemesis together, for as long as the schedule says."""
     watching = watchers(theatre.machines, theatre.history)
     working = clients(theatre.machines, schedule.seed, theatre.history)
@@ -87,7 +87,7 @@ def torture(theatre: Theatre, nemesis: Nemesis, schedule: Schedule) -> None:
 
 def with_forgotten(final: dict[str, str], history: History) -> dict[str, str]:
     """A cluster keeps so many ended tasks. Of those that went since, the ending that a client saw counts."""
-    if len(final) <= limits.TASKS_FINISHED:
+    if len(final) <= limits.MAX_FINISHED_TASKS:
         return final
     seen = {one.task: one.status for one in history.operations if one.status in FINAL}
     return {task: seen.get(task, status) if status == ABSENT else status for task, status in final.items()}
@@ -112,7 +112,7 @@ def summary(history: History) -> str:
     )
 
 
-def tell(theatre: Theatre, schedule: Schedule, nemesis: Nemesis, problems: list[str]) -> None:
+def tell(theatre: TortureEnvironment, schedule: Schedule, nemesis: Nemesis, problems: list[str]) -> None:
     """Keep everything and print the most important of it."""
     theatre.kept = True
     (theatre.root / "nemesis.log").write_text(f"{schedule}\n\n" + "\n".join(nemesis.log) + "\n")

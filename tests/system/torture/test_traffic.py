@@ -7,15 +7,15 @@ import os
 from collections.abc import Callable
 
 from raftchaos.faults.network import nftables
-from raftchaos.faults.network.rules import TABLE, Traffic, Use, dropping, rules_text
+from raftchaos.faults.network.rules import TABLE_PREFIX, PacketMatch, RuleSpec, drop_action, render_rules
 from tests.system.torture.network import Network, inside, run
 from tests.system.torture.traffic import rules_in_force
 
 
 def test_a_partition_is_seen_while_it_is_on(require: Callable[[bool, str], None]) -> None:
     require(os.geteuid() == 0, "the rights of root, for network namespaces")
-    table, name = f"{TABLE}seen", "partition_1"
-    rules = rules_text(Use(table, name, "a partition", Traffic(ports=((1, 1),)), dropping(100)), 60.0)
+    table, name = f"{TABLE_PREFIX}seen", "partition_1"
+    rules = render_rules(RuleSpec(table, name, "a partition", PacketMatch(ports=((1, 1),)), drop_action(100)), 60.0)
     with contextlib.closing(Network(1)) as network, inside(network.namespace(1)):
         assert not rules_in_force()
         run("nft", "-f", "-", text=rules)

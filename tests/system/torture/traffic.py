@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raftchaos.faults.network import nftables
-from raftchaos.faults.network.rules import TABLE
+from raftchaos.faults.network.rules import TABLE_PREFIX
 from tests.system.torture import network
 from tests.system.torture.history import PROCESSES, RULES, History, Sample, Sighting, now
 from tests.system.torture.machines import PROXIES, UPSTREAM_PORT, Machine
@@ -154,7 +154,7 @@ def _counting(machine: Machine, history: History) -> Callable[[], None]:
 
 def rules_in_force() -> bool:
     """Whether the kernel drops anything for raftchaos in the namespace that this thread is in."""
-    return any(nftables.live(table) for table in nftables.tables() if table.startswith(TABLE))
+    return any(nftables.list_live(table) for table in nftables.list_tables() if table.startswith(TABLE_PREFIX))
 
 
 def _sampling(machine: Machine, proxy: str, history: History) -> Callable[[], None]:

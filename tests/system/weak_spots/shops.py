@@ -12,7 +12,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.model.weak_spots import Strain
+from raftchaos.model.weak_spots import LoadAmplification
 from raftchaos.records.record import from_plain
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, wait_until
@@ -65,7 +65,7 @@ class Searched:
             {spot for spot, _, doubt in cells if doubt == "errorText"},
             {one["proxy"]: one["passing"] for one in found.get("reach", [])},
             {name: one["callsWith"] for name, one in strains.items() if one["callsWith"] > 1.5},
-            {name for name, one in strains.items() if from_plain(one, Strain).piles_up},
+            {name for name, one in strains.items() if from_plain(one, LoadAmplification).piles_up},
         )
 
 

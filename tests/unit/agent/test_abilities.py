@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.abilities import Abilities, CanYou, WhatICan, Word
-from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.client.transport import ATTEMPT
+from raftchaos.agent.abilities import CapabilityChecker, CapabilityRequest, CapabilityResponse, StepCapability
+from raftchaos.agent.this_peer import PeerContext
+from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS
 from raftchaos.clock import SystemClock
-from raftchaos.core.interfaces import Deeds
+from raftchaos.core.interfaces import DryRunDetails
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import NotFound, Refused
@@ -30,7 +30,7 @@ from raftchaos.model.resolved import (
 from raftchaos.model.statuses import CoordinationMode
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
-DOES = Word(deeds="fills 1 GiB")
+DOES = StepCapability(actions="fills 1 GiB")
 
 
 class Executor:
@@ -51,13 +51,13 @@ class Peers:
     def __init__(self, lacking: dict[str, dict[str, str]]) -> None:
         self.network = InMemoryNetwork()
         self.nodes = {name: Node(name, 1, "", "", "") for name in lacking}
-        self.abilities: dict[str, Abilities] = {}
+        self.abilities: dict[str, CapabilityChecker] = {}
         for name, found in lacking.items():
             machine: Any = SimpleNamespace(state=self)  # of which only the nodes count
             replica = InMemoryReplica(name, ReplicatedState(), self.network)
-            peer = ThisPeer(name, 1, "", log=replica, machine=machine, clock=LogClock(SystemClock(), machine))
+            peer = PeerContext(name, 1, "", log=replica, machine=machine, clock=LogClock(SystemClock(), machine))
             executor: Any = Executor(found)
-            self.abilities[name] = Abilities(peer, executor)
+            self.abilities[name] = CapabilityChecker(peer, executor)
 
     async def __aenter__(self) -> Peers:
         self.running = [asyncio.create_task(one.run()) for one in self.abilities.values()]
@@ -68,7 +68,7 @@ class Peers:
             task.cancel()
         await asyncio.gather(*self.running, return_exceptions=True)
 
-    async def check(self, document: ResolvedOrchestration, at: str = "a") -> Deeds:
+    async def check(self, document: ResolvedOrchestration, at: str = "a") -> DryRunDetails:
         return await self.abilities[at].check(document, sorted(self.abilities))
 
 
@@ -128,35 +128,35 @@ async def test_a_target_that_is_known_to_be_down_is_not_waited_for() -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
         asking = asyncio.create_task(peers.check(document()))
-        await asyncio.sleep(limits.CAN_LOOK)
+        await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.FAILED)
-        async with asyncio.timeout(limits.CAN_WAIT * 0.8):
+        async with asyncio.timeout(limits.CAPABILITY_TIMEOUT * 0.8):
             await asking
 
 
 async def test_a_target_that_is_degraded_for_a_moment_is_waited_for() -> None:
     async with Peers({"a": {}, "b": {}}) as peers:
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.DEGRADED)
-        waiting = asyncio.create_task(peers.abilities["a"].until_well(["a", "b", "nobody"]))
-        await asyncio.sleep(2 * limits.CAN_LOOK)
+        waiting = asyncio.create_task(peers.abilities["a"].wait_until_healthy(["a", "b", "nobody"]))
+        await asyncio.sleep(2 * limits.CAPABILITY_POLL_INTERVAL)
         assert not waiting.done()
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.ACTIVE)
-        async with asyncio.timeout(limits.WELL_WAIT * 0.8):
+        async with asyncio.timeout(limits.NODE_RECOVERY_TIMEOUT * 0.8):
             await waiting
 
 
 async def test_a_target_that_stays_degraded_is_waited_for_no_longer_than_a_client_waits() -> None:
     async with Peers({"a": {}, "b": {}}) as peers:
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.DEGRADED)
-        await peers.abilities["a"].until_well(["b"])
-    assert limits.WELL_WAIT + limits.WRITE_TIMEOUT < ATTEMPT
+        await peers.abilities["a"].wait_until_healthy(["b"])
+    assert limits.NODE_RECOVERY_TIMEOUT + limits.WRITE_TIMEOUT < ATTEMPT_TIMEOUT_SECONDS
 
 
 async def test_a_target_that_can_be_reached_in_a_moment_is_asked_then() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
         asking = asyncio.create_task(peers.check(document()))
-        await asyncio.sleep(limits.CAN_LOOK)
+        await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
         peers.network.heal()
         with pytest.raises(Refused, match="b: no"):
             await asking
@@ -167,20 +167,20 @@ async def test_without_a_quorum_nobody_is_waited_for() -> None:
         peers.network.partition(["a"], ["b"])
         async with asyncio.timeout(limits.WRITE_TIMEOUT):
             await peers.check(document())
-        assert await peers.abilities["a"].ask(document().steps, ["a", "b"]) == {"a": (Word(), DOES)}
+        assert await peers.abilities["a"].query(document().steps, ["a", "b"]) == {"a": (StepCapability(), DOES)}
 
 
 async def test_a_question_whose_answer_hangs_keeps_no_other_from_its_own() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}}) as peers:
-        hanging = asyncio.create_task(peers.abilities["a"].ask([ResolvedStep("hangs", "x", (), 1.0)], ["b"]))
+        hanging = asyncio.create_task(peers.abilities["a"].query([ResolvedStep("hangs", "x", (), 1.0)], ["b"]))
         await asyncio.sleep(0.1)
-        assert await peers.abilities["a"].ask(document().steps, ["b"]) == {"b": (Word("no"), DOES)}
+        assert await peers.abilities["a"].query(document().steps, ["b"]) == {"b": (StepCapability("no"), DOES)}
         assert "did not respond" in (await hanging)["b"][0].problem
 
 
 async def test_a_damaged_question_is_not_answered_and_stops_nothing() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}}) as peers:
         for steps in (b"{", b"\x91" * 100_000):
-            peers.abilities["b"]._on_ask("a", CanYou("1", "a", "b", steps))
-        peers.abilities["a"]._on_answer("b", WhatICan("nobody asked", "a", ()))
-        assert await peers.abilities["a"].ask(document().steps, ["b"]) == {"b": (Word("no"), DOES)}
+            peers.abilities["b"]._on_request("a", CapabilityRequest("1", "a", "b", steps))
+        peers.abilities["a"]._on_response("b", CapabilityResponse("nobody asked", "a", ()))
+        assert await peers.abilities["a"].query(document().steps, ["b"]) == {"b": (StepCapability("no"), DOES)}

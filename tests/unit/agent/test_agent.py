@@ -12,13 +12,13 @@ import pytest
 from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.core.commands import CancelTask, NodeFailed, PauseTask, PlanRuns
-from raftchaos.core.interfaces import Revert
+from raftchaos.core.interfaces import RevertResult
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import CoordinationMode
-from tests.support.agent.agent_driver import Cluster, status_is
+from tests.support.agent.agent_driver import AgentCluster, status_is
 from tests.support.waiting import until
 
 ACTIVE = RunStatus.ACTIVE
@@ -26,14 +26,14 @@ INTERRUPTED = RunStatus.INTERRUPTED
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    made = Cluster(tmp_path)
+async def cluster(tmp_path: Path) -> AsyncIterator[AgentCluster]:
+    made = AgentCluster(tmp_path)
     yield made
     await made.close()
 
 
 async def test_a_run_is_granted_injected_told_reverted_and_forgotten(
-    cluster: Cluster, caplog: pytest.LogCaptureFixture
+    cluster: AgentCluster, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "raftchaos.agent")
     node = await cluster.add("a")
@@ -48,7 +48,7 @@ async def test_a_run_is_granted_injected_told_reverted_and_forgotten(
     await until(status_is(node, run, RunStatus.SUCCEEDED))
     assert node.run_of(run).effects == ({"touched": 3},)
     assert node.proxy.faults == {}
-    await until(lambda: not node.agent.active_faults() and str(run) not in node.executor.unfinished())
+    await until(lambda: not node.agent.active_faults() and str(run) not in node.executor.unfinished_runs())
     assert node.proxy.injections == [key]
     lines = [record.getMessage() for record in caplog.records]
     assert [line.split()[0:2] for line in lines if line.startswith(("injected ", "reverted "))] == [
@@ -57,14 +57,14 @@ async def test_a_run_is_granted_injected_told_reverted_and_forgotten(
     ]
 
 
-async def test_a_run_that_touched_nothing_says_so_in_words(cluster: Cluster) -> None:
+async def test_a_run_that_touched_nothing_says_so_in_words(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task(seconds=0.2)
     await until(status_is(node, run, RunStatus.SUCCEEDED))
     assert node.run_of(run).reason.startswith("no traffic reached proxy web ")
 
 
-async def test_the_end_of_the_lease_interrupts_and_a_new_lease_does_not_take_it_up(cluster: Cluster) -> None:
+async def test_the_end_of_the_lease_interrupts_and_a_new_lease_does_not_take_it_up(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -76,7 +76,7 @@ async def test_the_end_of_the_lease_interrupts_and_a_new_lease_does_not_take_it_
     assert len(node.proxy.injections) == 1
 
 
-async def test_a_lease_that_ended_and_began_again_between_two_looks_interrupts_too(cluster: Cluster) -> None:
+async def test_a_lease_that_ended_and_began_again_between_two_looks_interrupts_too(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -86,7 +86,7 @@ async def test_a_lease_that_ended_and_began_again_between_two_looks_interrupts_t
     assert node.proxy.faults == {}
 
 
-async def test_a_grant_whose_lease_ended_before_the_injection_is_over(cluster: Cluster) -> None:
+async def test_a_grant_whose_lease_ended_before_the_injection_is_over(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     journal = UndoJournal(node.folder)
     assert journal.try_lock()  # so that the injection waits
@@ -103,7 +103,7 @@ async def test_a_grant_whose_lease_ended_before_the_injection_is_over(cluster: C
 
 @pytest.mark.parametrize(("command", "reason"), [(CancelTask("t"), "cancelled"), (PauseTask("t"), "paused")])
 async def test_cancel_and_pause_take_back_what_is_on(
-    cluster: Cluster, command: CancelTask | PauseTask, reason: str
+    cluster: AgentCluster, command: CancelTask | PauseTask, reason: str
 ) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
@@ -114,7 +114,7 @@ async def test_cancel_and_pause_take_back_what_is_on(
     assert node.proxy.faults == {}
 
 
-async def test_a_node_that_was_given_up_takes_back_and_tells_its_effect(cluster: Cluster) -> None:
+async def test_a_node_that_was_given_up_takes_back_and_tells_its_effect(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -126,7 +126,7 @@ async def test_a_node_that_was_given_up_takes_back_and_tells_its_effect(cluster:
     assert node.run_of(run).reason == "nodeFailed"
 
 
-async def test_a_restarted_peer_injects_nothing_of_its_earlier_start(cluster: Cluster) -> None:
+async def test_a_restarted_peer_injects_nothing_of_its_earlier_start(cluster: AgentCluster) -> None:
     await cluster.add("b")
     node = await cluster.add("a")
     run = (await cluster.task())._replace(node="a")
@@ -148,13 +148,13 @@ async def test_a_restarted_peer_injects_nothing_of_its_earlier_start(cluster: Cl
     assert again.proxy.injections == []
 
 
-async def test_what_the_reaper_undid_is_believed(cluster: Cluster) -> None:
+async def test_what_the_reaper_undid_is_believed(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
     journal = UndoJournal(node.folder)
     await until(journal.try_lock)
-    journal.raise_epoch()
+    journal.increment_epoch()
     journal.mark_done(str(run), ({"touched": 5},), "reaper")
     journal.unlock()
     journal.close()
@@ -163,20 +163,20 @@ async def test_what_the_reaper_undid_is_believed(cluster: Cluster) -> None:
     assert node.proxy.faults == {}
 
 
-async def test_a_fault_that_cannot_be_put_on_fails_its_run(cluster: Cluster) -> None:
+async def test_a_fault_that_cannot_be_put_on_fails_its_run(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     node.proxy.answers = False
     run = await cluster.task()
     await until(lambda: node.proxy.refused > 1)
-    assert str(run) in node.executor.unfinished()
+    assert str(run) in node.executor.unfinished_runs()
     node.proxy.answers = True
     await until(status_is(node, run, RunStatus.FAILED))
     assert "does not answer" in node.run_of(run).reason
-    assert node.executor.unfinished() == frozenset()
+    assert node.executor.unfinished_runs() == frozenset()
 
 
 async def test_a_fault_that_is_refused_when_its_run_begins_fails_it(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Begun again and again, it would stand until the leader takes the node for one that hangs."""
 
@@ -191,7 +191,7 @@ async def test_a_fault_that_is_refused_when_its_run_begins_fails_it(
 
 
 async def test_a_run_at_what_takes_the_place_of_a_target_waits_until_that_is_there(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A process that is restarted again and again is not there at each moment."""
     looks = 0
@@ -205,7 +205,7 @@ async def test_a_run_at_what_takes_the_place_of_a_target_waits_until_that_is_the
     run = await cluster.task(retarget=True)
     await until(status_is(node, run, ACTIVE))
     with monkeypatch.context() as replaced:
-        replaced.setattr(node.executor, "troubles", lambda: {str(run): reasons.REPLACED})
+        replaced.setattr(node.executor, "early_end_reasons", lambda: {str(run): reasons.REPLACED})
         replaced.setattr(type(node.executor.fault("latency")), "resolve", is_gone)
         await until(status_is(node, run, INTERRUPTED))
         following = run._replace(attempt=2)
@@ -215,7 +215,7 @@ async def test_a_run_at_what_takes_the_place_of_a_target_waits_until_that_is_the
     assert node.run_of(following).status is ACTIVE
 
 
-async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: Cluster) -> None:
+async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -225,7 +225,7 @@ async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: Cluster)
     assert node.run_of(run).status is RunStatus.REVERTING
     await until(lambda: "does not answer" in node.agent.active_faults()[0].problem)
     assert node.meter.failures >= 1
-    cluster.clock.shift += limits.REVERT_GIVE_UP
+    cluster.clock.shift += limits.REVERT_FAILURE_TIMEOUT
     node.agent.wake()
     await until(status_is(node, run, RunStatus.REVERT_FAILED))
     assert run in node.state.unreverted
@@ -233,13 +233,15 @@ async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: Cluster)
     node.proxy.answers = True
     await until(lambda: run not in node.state.unreverted)
     assert node.agent.active_faults() == ()
-    assert node.executor.unfinished() == frozenset()
+    assert node.executor.unfinished_runs() == frozenset()
 
 
-async def test_a_revert_that_hangs_is_told_as_one_that_fails(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_revert_that_hangs_is_told_as_one_that_fails(
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Such as the removal of a file whose server is gone, which no time limit cuts off. Untold, the leader would take
     the node for one that hangs, and forget what is still on."""
-    monkeypatch.setattr(limits, "REVERT_LOOK", 0.05)
+    monkeypatch.setattr(limits, "REVERT_HANG_TIMEOUT", 0.05)
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -247,7 +249,7 @@ async def test_a_revert_that_hangs_is_told_as_one_that_fails(cluster: Cluster, m
     tries: list[str] = []
     really = node.executor.revert
 
-    async def revert(run: str) -> Revert:
+    async def revert(run: str) -> RevertResult:
         tries.append(run)
         await go_on.wait()
         return await really(run)
@@ -255,16 +257,16 @@ async def test_a_revert_that_hangs_is_told_as_one_that_fails(cluster: Cluster, m
     monkeypatch.setattr(node.executor, "revert", revert)
     await cluster.say(CancelTask("t"))
     await until(lambda: node.agent.reverting() == (str(run),))
-    cluster.clock.shift += limits.REVERT_GIVE_UP
+    cluster.clock.shift += limits.REVERT_FAILURE_TIMEOUT
     await until(status_is(node, run, RunStatus.REVERT_FAILED))
     assert node.agent.problems() == (f"{run} could not be reverted: reverting it hangs",)
     assert tries == [str(run)]
     go_on.set()
     await until(lambda: run not in node.state.unreverted)
-    assert node.executor.unfinished() == frozenset()
+    assert node.executor.unfinished_runs() == frozenset()
 
 
-async def test_an_offer_is_taken_by_one_node(cluster: Cluster) -> None:
+async def test_an_offer_is_taken_by_one_node(cluster: AgentCluster) -> None:
     nodes = [await cluster.add(name) for name in ("a", "b", "c")]
     run = await cluster.task(mode=CoordinationMode.PEER_TO_PEER)
     await until(status_is(nodes[0], run, ACTIVE))
@@ -272,7 +274,7 @@ async def test_an_offer_is_taken_by_one_node(cluster: Cluster) -> None:
     assert [node.name for node in nodes if node.proxy.injections] == [taker]
 
 
-async def test_a_run_refused_for_an_overlapping_target_is_asked_for_again(cluster: Cluster) -> None:
+async def test_a_run_refused_for_an_overlapping_target_is_asked_for_again(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     first = await cluster.task(seconds=1.0)
     await until(status_is(node, first, ACTIVE))
@@ -283,7 +285,7 @@ async def test_a_run_refused_for_an_overlapping_target_is_asked_for_again(cluste
     assert node.run_of(first).status is RunStatus.SUCCEEDED
 
 
-async def test_without_a_quorum_a_run_ends_in_time_and_is_told_later(cluster: Cluster) -> None:
+async def test_without_a_quorum_a_run_ends_in_time_and_is_told_later(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     for name in ("b", "c"):
         await cluster.add(name)
@@ -298,7 +300,7 @@ async def test_without_a_quorum_a_run_ends_in_time_and_is_told_later(cluster: Cl
     await until(status_is(node, run, RunStatus.SUCCEEDED))
 
 
-async def test_stopping_takes_back_everything_tells_it_and_starts_nothing(cluster: Cluster) -> None:
+async def test_stopping_takes_back_everything_tells_it_and_starts_nothing(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -311,7 +313,7 @@ async def test_stopping_takes_back_everything_tells_it_and_starts_nothing(cluste
     assert len(node.proxy.injections) == 1
 
 
-async def test_stopping_gives_up_in_time_when_something_stays_on(cluster: Cluster) -> None:
+async def test_stopping_gives_up_in_time_when_something_stays_on(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from raftchaos.agent.called_proxies import CalledProxies
-from raftchaos.core.measures.cells import Cell
+from raftchaos.agent.called_proxies import ProxyUsageTracker
+from raftchaos.core.measures.cells import TrafficBucket
 
 
 def test_a_proxy_counts_at_once_and_for_at_least_a_minute() -> None:
     told: list[list[str]] = []
-    called = CalledProxies(lambda: told.append(called.names))
+    called = ProxyUsageTracker(lambda: told.append(called.names))
     for second in range(600):
         calls = {"shop": (1, 1)} if second < 90 else {"orders": (1, 1)} if second == 100 else {}
-        called.take(Cell(second, arrivals={"quiet": (0, 0), **calls}).encode())
+        called.on_bucket(TrafficBucket(second, arrivals={"quiet": (0, 0), **calls}).encode())
         if second == 149:
             assert called.names == ["orders", "shop"]
     assert told == [["shop"], ["orders", "shop"], []]

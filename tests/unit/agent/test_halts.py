@@ -16,20 +16,20 @@ from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.model.runs import RunStatus
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import HALTS, Format
-from tests.support.agent.agent_driver import PATIENCE, Cluster, status_is
+from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
 from tests.support.waiting import until
 
 OPERATOR = {"name": "ci", "role": "operator", "address": "", "way": "socket"}
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    made = Cluster(tmp_path)
+async def cluster(tmp_path: Path) -> AsyncIterator[AgentCluster]:
+    made = AgentCluster(tmp_path)
     yield made
     await made.close()
 
 
-async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: Cluster) -> None:
+async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: AgentCluster) -> None:
     first, second = await cluster.add("a"), await cluster.add("b")
     run = await cluster.task()
     await until(status_is(first, run, RunStatus.ACTIVE))
@@ -42,10 +42,12 @@ async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: Cluster) ->
     await until(lambda: second.state.halted and second.halts.halted)
     await until(lambda: len(read_record(second.folder / "halt.msgpack", HALTS, list) or []) == 1)
     assert first.state.halts[answer.id].origin == "a"
-    assert first.halts.unlogged == ()
+    assert first.halts.uncommitted == ()
 
 
-async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_message_is_ignored(cluster: Cluster) -> None:
+async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_message_is_ignored(
+    cluster: AgentCluster,
+) -> None:
     first, second = await cluster.add("a"), await cluster.add("b")
     answer = await first.halts.halt("because")
     await until(lambda: second.halts.halted)
@@ -59,21 +61,21 @@ async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_messag
     assert not first.halts.halted
 
 
-async def test_it_works_without_a_quorum_and_is_logged_when_there_is_one(cluster: Cluster) -> None:
+async def test_it_works_without_a_quorum_and_is_logged_when_there_is_one(cluster: AgentCluster) -> None:
     nodes = [await cluster.add(name) for name in ("a", "b", "c")]
     run = await cluster.task()
     await until(status_is(nodes[0], run, RunStatus.ACTIVE))
     cluster.network.partition(["a"], ["b", "c"])
     answer = await nodes[0].halts.halt("cut off")
     assert (answer.logged, answer.told) == (False, ("a",))
-    assert [halt.id for halt in nodes[0].halts.unlogged] == [answer.id]
+    assert [halt.id for halt in nodes[0].halts.uncommitted] == [answer.id]
     await until(lambda: not nodes[0].proxy.faults)
     assert not nodes[1].halts.halted
     cluster.network.heal()
     await until(lambda: all(answer.id in node.state.halts for node in nodes))
 
 
-async def test_it_survives_a_restart_of_its_peer(cluster: Cluster) -> None:
+async def test_it_survives_a_restart_of_its_peer(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     await cluster.add("b")
     await cluster.add("c")
@@ -87,33 +89,33 @@ async def test_it_survives_a_restart_of_its_peer(cluster: Cluster) -> None:
     await until(lambda: answer.id in again.state.halts)
 
 
-async def test_the_same_halt_again_is_one_halt(cluster: Cluster) -> None:
+async def test_the_same_halt_again_is_one_halt(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     answers = [await node.halts.halt("once", "my-halt") for _ in range(3)]
     assert {answer.id for answer in answers} == {"my-halt"}
     assert list(node.state.halts) == ["my-halt"]
 
 
-async def test_a_halt_by_a_role_of_another_release_stops_faults_and_no_peer(cluster: Cluster) -> None:
+async def test_a_halt_by_a_role_of_another_release_stops_faults_and_no_peer(cluster: AgentCluster) -> None:
     """The log must not hold a caller whom this release does not know: every peer would go on no further."""
     node = await cluster.add("a")
     for name, role in (("known", "operator"), ("unknown", "auditor")):
         node.mailbox.send("a", HaltMessage(name, "", "a", {**OPERATOR, "role": role}))
-    await until(lambda: {"known", "unknown"} <= node.state.halts.keys() or node.machine.incompatible)
-    assert not node.machine.incompatible
+    await until(lambda: {"known", "unknown"} <= node.state.halts.keys() or node.machine.incompatibility)
+    assert not node.machine.incompatibility
 
 
-async def test_more_than_can_be_remembered_keep_the_peer_halted(cluster: Cluster) -> None:
+async def test_more_than_can_be_remembered_keep_the_peer_halted(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
-    for number in range(limits.HALTS_LOCAL + 2):
+    for number in range(limits.MAX_LOCAL_HALTS + 2):
         node.mailbox.send("a", HaltMessage(f"h{number}", "", "a", OPERATOR))
     await asyncio.sleep(0)  # they have arrived
-    assert len(node.halts._callers) == limits.HALTS_LOCAL
+    assert len(node.halts._callers) == limits.MAX_LOCAL_HALTS
     assert node.halts.halted
-    await until(lambda: len(read_record(node.folder / "halt.msgpack", HALTS, list) or []) == limits.HALTS_LOCAL)
+    await until(lambda: len(read_record(node.folder / "halt.msgpack", HALTS, list) or []) == limits.MAX_LOCAL_HALTS)
 
 
-async def test_bad_ids_are_refused(cluster: Cluster) -> None:
+async def test_bad_ids_are_refused(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     bad = ["x" * 1000, "\N{LATIN SMALL LETTER E WITH ACUTE}" * 60, "a\nb", "\ud800"]
     for text in bad:  # what the log refuses could never be lifted
@@ -125,7 +127,7 @@ async def test_bad_ids_are_refused(cluster: Cluster) -> None:
     assert not node.halts.halted
 
 
-async def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(cluster: Cluster) -> None:
+async def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(cluster: AgentCluster) -> None:
     """JSON may hold half a surrogate pair; it must not keep a halt from being obeyed, remembered and logged."""
     node = await cluster.add("a")
     answer = await node.halts.halt("smoke\ud800")
@@ -135,7 +137,7 @@ async def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(cluster: Cluster
     assert [halt["reason"] for halt in read_record(node.folder / "halt.msgpack", HALTS, list)] == ["smoke?"]
 
 
-async def test_a_damaged_file_is_not_taken_for_no_halt(cluster: Cluster) -> None:
+async def test_a_damaged_file_is_not_taken_for_no_halt(cluster: AgentCluster) -> None:
     (cluster.folder / "a").mkdir()
     (cluster.folder / "a" / "halt.msgpack").write_bytes(b"garbage, longer than a head of it")
     with pytest.raises(DataCorrupt, match=r"halt\.msgpack"):
@@ -143,14 +145,14 @@ async def test_a_damaged_file_is_not_taken_for_no_halt(cluster: Cluster) -> None
 
 
 async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = await cluster.add("a"), await cluster.add("b")
     go_on = threading.Event()
 
     def write(path: Path, file_format: Format, value: object) -> None:
         if path.parent == first.folder:
-            go_on.wait(PATIENCE)
+            go_on.wait(TIMEOUT_SECONDS)
         write_record(path, file_format, value)
 
     monkeypatch.setattr("raftchaos.agent.halts.write_record", write)
@@ -164,7 +166,7 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
     await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list))
 
 
-async def test_a_disk_that_cannot_be_written_does_not_keep_a_halt_from_being_obeyed(cluster: Cluster) -> None:
+async def test_a_disk_that_cannot_be_written_does_not_keep_a_halt_from_being_obeyed(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     (node.folder / "halt.msgpack.new").mkdir()
     answer = await node.halts.halt("full disk")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from raftchaos.agent.hooks import Hooks
+from raftchaos.agent.hooks import HookRunner
 from raftchaos.core.commands import CallHooks, SubmitTask, encode
 from raftchaos.model.resolved import HookAt, ResolvedHook, ResolvedProbe
-from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration, probe
 from tests.support.probe_results import STATUS_503
 from tests.support.virtual_time import run_virtually
@@ -17,10 +17,10 @@ from tests.support.waiting import until
 
 def test_a_hook_that_has_worked_is_not_called_again_while_the_log_cannot_say_so() -> None:
     async def main() -> None:
-        cluster = Cluster("a", "b", "c")
-        peers = {name: Peer(cluster, name) for name in cluster.names}
+        cluster = LeaseCluster("a", "b", "c")
+        peers = {name: LeasePeer(cluster, name) for name in cluster.names}
         asked: list[Mapping[str, ResolvedProbe]] = [{}]
-        hooks = Hooks(peers["b"].this, asked.append)
+        hooks = HookRunner(peers["b"].this, asked.append)
         async with asyncio.TaskGroup() as group:
             tasks = [task for peer in peers.values() for task in peer.start(group)]
             tasks.append(group.create_task(hooks.run()))
@@ -32,11 +32,11 @@ def test_a_hook_that_has_worked_is_not_called_again_while_the_log_cannot_say_so(
             await until(lambda: "t/start/0" in asked[-1], 1.0)
             first = asked[-1]["t/start/0"]
             assert first.interval_seconds > 1000, "a slow one would be called again before it is known to have worked"
-            hooks.answered("t/start/0", STATUS_503)
+            hooks.on_result("t/start/0", STATUS_503)
             assert asked[-1]["t/start/0"] == first
             await until(lambda: asked[-1]["t/start/0"] != first, 10.0)
             cluster.separate()
-            hooks.answered("t/start/0", None)
+            hooks.on_result("t/start/0", None)
             assert not asked[-1]
             cluster.elect("c")
             await until(lambda: peers["a"].state().tasks["t"].called, 30.0)

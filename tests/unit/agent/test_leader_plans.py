@@ -10,9 +10,9 @@ import pytest
 from raftchaos import limits
 from raftchaos.agent import leader
 from raftchaos.core.commands import Command, LeaderStarted, NodeDegraded, NodeFailed, WindDownTask
-from raftchaos.core.judging.steady_state import Judge
+from raftchaos.core.judging.steady_state import Evaluator
 from raftchaos.core.state import ClusterState
-from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
@@ -20,7 +20,7 @@ from tests.support.waiting import until
 @pytest.fixture(autouse=True)
 def restless(monkeypatch: pytest.MonkeyPatch) -> None:
     """These planners have work although there is no task."""
-    monkeypatch.setattr(leader, "_REST", limits.LEADER_TICK)
+    monkeypatch.setattr(leader, "_IDLE_TICK_SECONDS", limits.LEADER_TICK_INTERVAL)
 
 
 class Plan:
@@ -31,7 +31,7 @@ class Plan:
         self.refused = False
         self.asked: list[tuple[int, int]] = []
 
-    def __call__(self, state: ClusterState, now_ms: int, judge: Judge) -> list[Command]:
+    def __call__(self, state: ClusterState, now_ms: int, judge: Evaluator) -> list[Command]:
         self.asked.append((state.term, now_ms))
         if self.refused:
             return [WindDownTask(state.term, "nobodys", "failed")]
@@ -40,13 +40,13 @@ class Plan:
         return [NodeDegraded(state.term, "a", 1, known + missing)] if missing else []
 
 
-def play(scenario: Callable[[Cluster, dict[str, Peer], dict[str, Plan]], Awaitable[None]]) -> None:
+def play(scenario: Callable[[LeaseCluster, dict[str, LeasePeer], dict[str, Plan]], Awaitable[None]]) -> None:
     """Runs a scenario in which `a` leads. Peers do not ping (they are not clean), so that only plans are proposed."""
 
     async def main() -> None:
-        cluster = Cluster("a", "b")
+        cluster = LeaseCluster("a", "b")
         plans = {name: Plan() for name in cluster.names}
-        peers = {name: Peer(cluster, name, plans[name]) for name in cluster.names}
+        peers = {name: LeasePeer(cluster, name, plans[name]) for name in cluster.names}
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(peers["a"].registration.run())]
             tasks += [group.create_task(peer.leader.run()) for peer in peers.values()]
@@ -59,12 +59,12 @@ def play(scenario: Callable[[Cluster, dict[str, Peer], dict[str, Plan]], Awaitab
     run_virtually(main)
 
 
-def proposals(cluster: Cluster, kind: type[Command]) -> int:
+def proposals(cluster: LeaseCluster, kind: type[Command]) -> int:
     return len(cluster.commands(kind))
 
 
 def test_only_the_leader_plans_and_only_in_a_state_of_its_own_term() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         assert plans["a"].asked
         assert not plans["b"].asked
         cluster.elect("b")
@@ -80,10 +80,10 @@ def test_only_the_leader_plans_and_only_in_a_state_of_its_own_term() -> None:
 
 
 def test_it_plans_at_every_tick_with_the_wall_clock_in_milliseconds() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         await asyncio.sleep(2.0)
         times = [now_ms for _, now_ms in plans["a"].asked]
-        assert times[-1] - times[-2] <= limits.LEADER_TICK * 1000 + 1
+        assert times[-1] - times[-2] <= limits.LEADER_TICK_INTERVAL * 1000 + 1
         assert abs(times[-1] / 1000 - peers["a"].clock.wall()) < 0.2
 
     play(scenario)
@@ -92,30 +92,30 @@ def test_it_plans_at_every_tick_with_the_wall_clock_in_milliseconds() -> None:
 def test_without_tasks_it_rests_and_fails_a_silent_node_no_later(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.undo()
 
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         loop, asked = asyncio.get_running_loop(), plans["a"].asked
         began, before = loop.time(), len(asked)
         await asyncio.sleep(3.5)
         assert len(asked) - before <= 5
-        await asyncio.sleep(began + limits.FAILURE_AFTER + 1.5 * limits.LEADER_TICK - loop.time())
+        await asyncio.sleep(began + limits.NODE_FAILURE_TIMEOUT + 1.5 * limits.LEADER_TICK_INTERVAL - loop.time())
         assert proposals(cluster, NodeFailed) == 1
 
     play(scenario)
 
 
 def test_what_is_applied_is_followed_at_once_by_the_next_step() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         plans["a"].wanted = [f"step {number}" for number in range(8)]
         before = asyncio.get_running_loop().time()
         await until(lambda: len(peers["a"].state().nodes["a"].reasons) == 8)
-        assert asyncio.get_running_loop().time() - before < 3 * limits.LEADER_TICK
+        assert asyncio.get_running_loop().time() - before < 3 * limits.LEADER_TICK_INTERVAL
         assert proposals(cluster, NodeDegraded) == 8  # each once: it never planned past a batch under way
 
     play(scenario)
 
 
 def test_what_is_refused_is_not_asked_for_again_at_once() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         plans["a"].refused = True
         await asyncio.sleep(5.0)
         assert 4 <= proposals(cluster, WindDownTask) <= 6
@@ -124,7 +124,7 @@ def test_what_is_refused_is_not_asked_for_again_at_once() -> None:
 
 
 def test_a_deposed_leader_proposes_nothing_more() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         plans["a"].refused = True
         await until(lambda: proposals(cluster, WindDownTask))
         cluster.elect("b")
@@ -139,7 +139,7 @@ def test_a_deposed_leader_proposes_nothing_more() -> None:
 def test_after_its_clock_was_set_back_it_announces_itself_again_once() -> None:
     """What is measured from its announcement would stand still until the clock is there again."""
 
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         before = peers["a"].state().leader_ms
         peers["a"].clock.wall_offset = cluster.clock.wall_offset = -5 * 3600.0
         await until(lambda: peers["a"].state().leader_ms < before)
@@ -151,7 +151,7 @@ def test_after_its_clock_was_set_back_it_announces_itself_again_once() -> None:
 
 
 def test_the_same_peer_leading_again_starts_anew() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
         cluster.elect("a")
         assert not peers["a"].leader.acting
         await until(lambda: peers["a"].leader.acting)

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.mailbox import Mailbox
-from raftchaos.records.record import Count, Message, Texts
+from raftchaos.agent.mailbox import MessageBus
+from raftchaos.records.record import Count, PeerMessage, Texts
 
 
-class Note(Message, frozen=True):
+class Note(PeerMessage, frozen=True):
     count: Count
     names: Texts
     packed: bytes = b""
@@ -31,9 +31,9 @@ GOOD: dict[str, Any] = {"type": "Note", "count": 3, "names": ("a", "b"), "packed
 
 
 @pytest.fixture
-def box() -> tuple[Mailbox, Any, list[tuple[str, Note]]]:
+def box() -> tuple[MessageBus, Any, list[tuple[str, Note]]]:
     log: Any = Log()
-    mailbox, taken = Mailbox(log), []
+    mailbox, taken = MessageBus(log), []
     mailbox.register(Note, lambda sender, note: taken.append((sender, note)))
     return mailbox, log, taken
 

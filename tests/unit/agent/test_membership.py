@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.membership import Granted, Membership
+from raftchaos.agent.membership import MembershipManager, MembershipResponse
 from raftchaos.core.callers import CALLER, Caller
 from raftchaos.core.commands import AdmitNode, RegisterNode, RemoveNode, encode
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import Conflict, NotFound, Refused, UsageError
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.model.roles import Role
-from tests.support.agent.lease_cluster import Cluster, this_peer
+from tests.support.agent.lease_cluster import LeaseCluster, peer_context
 from tests.support.fakes.fake_replica import InMemoryReplica
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
@@ -25,10 +25,10 @@ class Members:
     """A cluster of registered voters a, b and c; a leads."""
 
     def __init__(self) -> None:
-        self.cluster = Cluster("a", "b", "c")
-        self.of: dict[str, Membership] = {}
+        self.cluster = LeaseCluster("a", "b", "c")
+        self.of: dict[str, MembershipManager] = {}
         for name, log in self.cluster.logs.items():
-            self.of[name] = Membership(this_peer(log, 2))
+            self.of[name] = MembershipManager(peer_context(log, 2))
         self.cluster.elect("a")
 
     async def register(self) -> None:
@@ -98,7 +98,7 @@ def test_a_removal_that_would_stop_the_rest_changes_nothing() -> None:
 def test_a_removal_whose_answer_is_lost_with_its_leader_has_succeeded() -> None:
     async def scenario(members: Members) -> None:
         leader = members.cluster.logs["a"]
-        said, leader.send = leader.send, lambda peer, message: message["type"] == Granted.__name__  # type: ignore[method-assign]
+        said, leader.send = leader.send, lambda peer, message: message["type"] == MembershipResponse.__name__  # type: ignore[method-assign]
         removing = asyncio.create_task(members.of["b"].remove("c"))
         await until(lambda: members.voters == ["a", "b"])
         leader.send = said  # type: ignore[method-assign]
@@ -114,7 +114,7 @@ def test_a_removal_that_is_asked_for_again_spares_a_newcomer_of_the_same_name() 
 
     async def scenario(members: Members) -> None:
         leader = members.cluster.logs["a"]
-        leader.send = lambda peer, message: message["type"] == Granted.__name__  # type: ignore[method-assign]
+        leader.send = lambda peer, message: message["type"] == MembershipResponse.__name__  # type: ignore[method-assign]
         removing = asyncio.create_task(members.of["b"].remove("c"))
         await until(lambda: members.voters == ["a", "b"])
         await leader.propose("admit", encode(AdmitNode("c", "new-c", "127.0.0.1:1", "127.0.0.1:2", "")))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from raftchaos.agent.observer import Observer
+from raftchaos.agent.observer import SampleReporter
 from raftchaos.core.callers import SOCKET, Caller
 from raftchaos.core.commands import (
     ApproveTask,
@@ -22,41 +22,48 @@ from raftchaos.core.judging.readings import (
     AssertionSource,
     ClientTrafficSource,
     ProbeSource,
-    Readings,
-    ReadingSource,
-    Sent,
+    SampleBatch,
+    SampleSource,
+    TaskSample,
 )
-from raftchaos.core.measures.cells import LOAD, REQUEST, Cell
+from raftchaos.core.measures.cells import LOAD, REQUEST, TrafficBucket
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
-from raftchaos.model.resolved import Askers, Claim, ResolvedAssertion, ResolvedLoad, ResolvedProbe, TargetRule
-from tests.support.agent.lease_cluster import Cluster, Peer
-from tests.support.core.state_machine_driver import BAD, GOOD, UNKNOWN, orchestration, probe
+from raftchaos.model.resolved import (
+    AssertionKind,
+    ResolvedAssertion,
+    ResolvedLoad,
+    ResolvedProbe,
+    SourcePolicy,
+    TargetRule,
+)
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
+from tests.support.core.state_machine_driver import PROBE_FAILED, PROBE_PASSED, PROBE_UNAVAILABLE, orchestration, probe
 from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
 TRAFFIC = ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": 0.01})
-HEALTH = ResolvedProbe("health", "health", {}, {"above": 60.0}, asked_by=Askers.TARGETS)
+HEALTH = ResolvedProbe("health", "health", {}, {"above": 60.0}, asked_by=SourcePolicy.TARGETS)
 
 
 def second(requests: int, failed: int = 0) -> bytes:
-    return Cell(1, counts={"type": {REQUEST: (requests, failed)}}).encode()
+    return TrafficBucket(1, counts={"type": {REQUEST: (requests, failed)}}).encode()
 
 
 class Watching:
     """The observer of `b`, what it has asked, and what each leader was told."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: LeaseCluster) -> None:
         self.cluster = cluster
-        self.peers = {name: Peer(cluster, name) for name in cluster.names}
+        self.peers = {name: LeasePeer(cluster, name) for name in cluster.names}
         self.asked: dict[str, ResolvedProbe] = {}
         self.loads: list[Mapping[str, ResolvedLoad]] = []
         self.health = HealthReading()
         self.analysis = AnalystReport()
-        self.heard: dict[str, list[Sent]] = {name: [] for name in cluster.names}
-        self.observer = Observer(
+        self.heard: dict[str, list[TaskSample]] = {name: [] for name in cluster.names}
+        self.observer = SampleReporter(
             self.peers["b"].this,
             set_probes=self._ask,
             set_loads=self.loads.append,
@@ -64,7 +71,7 @@ class Watching:
             latest_analysis=lambda: self.analysis,
         )
         for name, other in self.peers.items():
-            other.mailbox.register(Readings, self._listener(name, other))
+            other.mailbox.register(SampleBatch, self._listener(name, other))
 
     async def submit(self, *probes: ResolvedProbe) -> None:
         """A task on `b` with these probes. Nobody plans here, so it stays pending."""
@@ -75,10 +82,10 @@ class Watching:
     def _ask(self, probes: Mapping[str, ResolvedProbe]) -> None:
         self.asked = dict(probes)
 
-    def _listener(self, name: str, peer: Peer) -> Callable[[str, Readings], None]:
-        def listen(sender: str, message: Readings) -> None:
+    def _listener(self, name: str, peer: LeasePeer) -> Callable[[str, SampleBatch], None]:
+        def listen(sender: str, message: SampleBatch) -> None:
             self.heard[name].extend(message.readings)
-            peer.leader._on_readings(sender, message)
+            peer.leader._on_samples(sender, message)
 
         return listen
 
@@ -87,7 +94,7 @@ def play(scenario: Callable[[Watching], Awaitable[None]]) -> None:
     """Runs a scenario in which `a` leads, and all are registered."""
 
     async def main() -> None:
-        cluster = Cluster("a", "b", "c")
+        cluster = LeaseCluster("a", "b", "c")
         watching = Watching(cluster)
         async with asyncio.TaskGroup() as group:
             tasks = [task for peer in watching.peers.values() for task in peer.start(group)]
@@ -101,21 +108,21 @@ def play(scenario: Callable[[Watching], Awaitable[None]]) -> None:
     run_virtually(main)
 
 
-def told(sent: list[Sent]) -> list[tuple[ReadingSource, tuple[tuple[int, int], ...]]]:
-    return [(one.source, one.reading.counts) for one in sent]
+def told(sent: list[TaskSample]) -> list[tuple[SampleSource, tuple[tuple[int, int], ...]]]:
+    return [(one.source, one.sample.counts) for one in sent]
 
 
 def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=Askers.TARGETS))
+        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
         await until(lambda: "t/0" in watching.asked, 1.0)
         for outcome in ("ok", "bad", "unknown"):
-            watching.observer.answered("t/0", FAILURE_BY_OUTCOME[outcome], 1.0)
+            watching.observer.on_probe_result("t/0", FAILURE_BY_OUTCOME[outcome], 1.0)
             await asyncio.sleep(0.01)
         assert told(watching.heard["a"]) == [
-            (ProbeSource(0), (GOOD,)),
-            (ProbeSource(0), (BAD,)),
-            (ProbeSource(0), (UNKNOWN,)),
+            (ProbeSource(0), (PROBE_PASSED,)),
+            (ProbeSource(0), (PROBE_FAILED,)),
+            (ProbeSource(0), (PROBE_UNAVAILABLE,)),
         ]
         await asyncio.sleep(10.0)
         assert len(watching.heard["a"]) == 3, "it was acknowledged"
@@ -125,9 +132,9 @@ def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
 
 def test_a_new_leader_hears_everything_again() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=Askers.TARGETS))
+        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
         for _ in range(5):
-            watching.observer.answered("t/0", None, 1.0)
+            watching.observer.on_probe_result("t/0", None, 1.0)
         await until(lambda: len(watching.heard["a"]) == 5, 1.0)
         watching.cluster.elect("c")
         await until(lambda: len(watching.heard["c"]) == 5, 3.0)
@@ -138,28 +145,31 @@ def test_a_new_leader_hears_everything_again() -> None:
 
 def test_what_is_lost_on_the_way_is_sent_again_before_what_came_later() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=Askers.TARGETS))
+        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
         log = watching.peers["b"].log
         send, log.send = log.send, lambda peer, message: True  # type: ignore[method-assign]
-        watching.observer.answered("t/0", STATUS_503, 1.0)
+        watching.observer.on_probe_result("t/0", STATUS_503, 1.0)
         await asyncio.sleep(0.1)
         log.send = send  # type: ignore[method-assign]
-        watching.observer.answered("t/0", None, 1.0)
-        await until(lambda: told(watching.heard["a"]) == [(ProbeSource(0), (BAD,)), (ProbeSource(0), (GOOD,))], 2.0)
+        watching.observer.on_probe_result("t/0", None, 1.0)
+        await until(
+            lambda: told(watching.heard["a"]) == [(ProbeSource(0), (PROBE_FAILED,)), (ProbeSource(0), (PROBE_PASSED,))],
+            2.0,
+        )
 
     play(scenario)
 
 
 def test_readings_wait_for_a_leader() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=Askers.TARGETS))
+        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
         watching.cluster.separate()
         await until(lambda: watching.peers["b"].log.status().leader is None, 10.0)
-        watching.observer.answered("t/0", STATUS_503, 1.0)
+        watching.observer.on_probe_result("t/0", STATUS_503, 1.0)
         await asyncio.sleep(5.0)
         assert not any(watching.heard.values())
         watching.cluster.elect("c")
-        await until(lambda: told(watching.heard["c"]) == [(ProbeSource(0), (BAD,))], 3.0)
+        await until(lambda: told(watching.heard["c"]) == [(ProbeSource(0), (PROBE_FAILED,))], 3.0)
 
     play(scenario)
 
@@ -167,11 +177,11 @@ def test_readings_wait_for_a_leader() -> None:
 def test_traffic_is_told_every_second_with_the_quiet_minute_before() -> None:
     async def scenario(watching: Watching) -> None:
         for _ in range(3):
-            watching.observer.take(second(10))
+            watching.observer.on_bucket(second(10))
             await asyncio.sleep(1.0)
         await watching.submit(TRAFFIC)
         await until(lambda: told(watching.heard["a"]) == [(ProbeSource(0), ((10, 0),))] * 3, 1.0)
-        watching.observer.take(second(8, 8))
+        watching.observer.on_bucket(second(8, 8))
         await until(
             lambda: (
                 told(watching.heard["a"])[3:]
@@ -186,7 +196,7 @@ def test_traffic_is_told_every_second_with_the_quiet_minute_before() -> None:
 def test_what_clients_saw_under_other_faults_is_not_held_against_the_next_task() -> None:
     async def scenario(watching: Watching) -> None:
         await watching.submit()
-        watching.observer.take(second(10, 10))
+        watching.observer.on_bucket(second(10, 10))
         for command in (CancelTask("t"), FinishTask(watching.peers["a"].state().term, "t")):
             await watching.peers["a"].log.propose(command.kind, encode(command))
         assert not watching.peers["b"].state().tasks
@@ -202,7 +212,7 @@ def test_nothing_is_watched_before_a_task_is_approved_but_then_the_minute_before
         log = watching.peers["a"].log
         wanted = orchestration(steady_state=(TRAFFIC, probe()), require_approval=True)
         await log.propose("t", encode(SubmitTask("t", wanted), Caller("ada", "operator", "", SOCKET)))
-        watching.observer.take(second(10))
+        watching.observer.on_bucket(second(10))
         await asyncio.sleep(2.0)
         assert not watching.heard["a"]
         assert not watching.asked
@@ -224,11 +234,11 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         (sent,) = watching.loads[-1].items()
         assert (sent[0], sent[1].sends.requests_per_second) == ("t/1", 25.0), "the two share the rate"
         counts = {"type": {LOAD: (25, 5)}, "endpoint": {"load shoppers": (25, 5)}}
-        watching.observer.loaded("t/1", Cell(1, counts=counts).encode())
+        watching.observer.on_load_bucket("t/1", TrafficBucket(1, counts=counts).encode())
         await until(lambda: len(watching.heard["a"]) == 2, 1.0)
         assert told(watching.heard["a"]) == [(ClientTrafficSource(), ((25, 5),)), (ProbeSource(1), ((25, 5),))]
         assert {one.task for one in watching.heard["a"]} == {"t"}
-        watching.observer.take(second(10))
+        watching.observer.on_bucket(second(10))
         await until(
             lambda: (
                 told(watching.heard["a"])[2:]
@@ -243,7 +253,7 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         await watching.peers["a"].log.propose("c", encode(CancelTask("t")))
         await watching.peers["a"].log.propose("f", encode(FinishTask(watching.peers["a"].state().term, "t")))
         assert not watching.loads[-1]
-        watching.observer.loaded("t/1", Cell(1, counts=counts).encode())
+        watching.observer.on_load_bucket("t/1", TrafficBucket(1, counts=counts).encode())
 
     play(scenario)
 
@@ -253,10 +263,10 @@ def test_each_new_reading_of_the_health_is_judged_once() -> None:
         await watching.submit(HEALTH)
         for number, score in ((1, 90.0), (1, 90.0), (2, 20.0), (3, None)):
             watching.health = HealthReading(number, score, "errors")
-            watching.observer.take(second(0))
+            watching.observer.on_bucket(second(0))
             await asyncio.sleep(0.01)
-        found = [sent.reading for sent in watching.heard["a"] if sent.source == ProbeSource(0)]
-        assert [reading.counts for reading in found] == [(GOOD,), (BAD,), (UNKNOWN,)]
+        found = [sent.sample for sent in watching.heard["a"] if sent.source == ProbeSource(0)]
+        assert [reading.counts for reading in found] == [(PROBE_PASSED,), (PROBE_FAILED,), (PROBE_UNAVAILABLE,)]
         assert found[1].failure == HealthScoreTooLow(20, 60, "errors")
 
     play(scenario)
@@ -267,18 +277,18 @@ def test_what_reaches_a_proxy_is_told_for_its_assertions_second_by_second() -> N
 
     async def scenario(watching: Watching) -> None:
         def take(at: int) -> None:
-            watching.observer.take(Cell(at, arrivals={"web": (at, 1), "other": (9, 9)}).encode())
+            watching.observer.on_bucket(TrafficBucket(at, arrivals={"web": (at, 1), "other": (9, 9)}).encode())
 
         for at in (1, 2, 3):
             await asyncio.sleep(1.0)
             take(at)
-        wanted = orchestration(assertions=(ResolvedAssertion(Claim.BREAKER, 5.0, "web"),))
+        wanted = orchestration(assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "web"),))
         await watching.peers["a"].log.propose("t", encode(SubmitTask("t", wanted)))
         await asyncio.sleep(2.5)
         take(4)
         take(5)
         await until(lambda: len([one for one in watching.heard["a"] if one.source == AssertionSource(0)]) == 5, 1.0)
-        found = [one.reading for one in watching.heard["a"] if one.source == AssertionSource(0)]
+        found = [one.sample for one in watching.heard["a"] if one.source == AssertionSource(0)]
         assert [one.counts for one in found] == [((at, 1),) for at in range(1, 6)]
         assert [one.at_ms - found[0].at_ms for one in found] == [0, 1000, 2000, 3000, 4000]
 
@@ -287,7 +297,7 @@ def test_what_reaches_a_proxy_is_told_for_its_assertions_second_by_second() -> N
 
 def test_anomalies_are_told_once_for_each_minute_that_was_analysed() -> None:
     async def scenario(watching: Watching) -> None:
-        wanted = orchestration(assertions=(ResolvedAssertion(Claim.ANOMALIES, 0.0),))
+        wanted = orchestration(assertions=(ResolvedAssertion(AssertionKind.ANOMALIES, 0.0),))
         await watching.peers["a"].log.propose("t", encode(SubmitTask("t", wanted)))
         await watching.peers["a"].log.propose(
             "p", encode(PlanRuns(watching.peers["a"].state().term, "t", [("t/1/0/b/1", 9)]))
@@ -296,10 +306,10 @@ def test_anomalies_are_told_once_for_each_minute_that_was_analysed() -> None:
         at = int(watching.peers["b"].clock.wall()) - 2
         for examined in (began + 60, began + 60, began + 120):
             unexplained = (began - 90, "old"), (began + 5, "new")
-            watching.analysis = AnalystReport(examined=examined, unexplained=unexplained)
-            watching.observer.take(Cell(at).encode())
+            watching.analysis = AnalystReport(analyzed_until=examined, unexplained_incidents=unexplained)
+            watching.observer.on_bucket(TrafficBucket(at).encode())
         await until(lambda: len([one for one in watching.heard["a"] if one.source == AssertionSource(0)]) == 2, 1.0)
-        found = [one.reading for one in watching.heard["a"] if one.source == AssertionSource(0)]
+        found = [one.sample for one in watching.heard["a"] if one.source == AssertionSource(0)]
         assert [(one.counts, one.failure) for one in found] == [(((1, 1),), UnexplainedAnomaly("new"))] * 2
 
     play(scenario)

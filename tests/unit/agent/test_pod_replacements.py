@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
 
-from raftchaos.agent.pod_replacements import PodReplacements
+from raftchaos.agent.pod_replacements import PodReplacementFinder
 from raftchaos.core.commands import ReplacePods, RunFinished, StartRun, SubmitTask
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.reasons import REPLACED
 from raftchaos.errors import Refused
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
-from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.core_tasks import pod_step
 from tests.support.virtual_time import run_virtually
@@ -38,7 +38,7 @@ class Kubernetes:
         return replace(wanted, steps=tuple(replace(step, pods=running) for step in wanted.steps))
 
 
-async def end_runs(leader: Peer, status: str, reason: str = "") -> None:
+async def end_runs(leader: LeasePeer, status: str, reason: str = "") -> None:
     """All runs that are planned begin, and end so."""
     await until(lambda: any(run.status is RunStatus.PLANNED for run in leader.state().runs.values()))
     for run in [run for run in leader.state().runs.values() if run.status is RunStatus.PLANNED]:
@@ -48,14 +48,18 @@ async def end_runs(leader: Peer, status: str, reason: str = "") -> None:
 
 
 @asynccontextmanager
-async def both_pods_ended(kubernetes: Kubernetes, status: str = "interrupted") -> AsyncIterator[tuple[Cluster, Peer]]:
+async def both_pods_ended(
+    kubernetes: Kubernetes, status: str = "interrupted"
+) -> AsyncIterator[tuple[LeaseCluster, LeasePeer]]:
     """A cluster with a task of three steps whose two pods have just ended, and its leader a."""
-    cluster = Cluster("a", "b", "c")
-    peers = {name: Peer(cluster, name, plan) for name in cluster.names}
+    cluster = LeaseCluster("a", "b", "c")
+    peers = {name: LeasePeer(cluster, name, plan) for name in cluster.names}
     async with asyncio.TaskGroup() as group:
         tasks = [task for peer in peers.values() for task in peer.start(group)]
         for peer in peers.values():
-            finder = PodReplacements(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=kubernetes)  # type: ignore[misc]
+            finder = PodReplacementFinder(
+                peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=kubernetes
+            )  # type: ignore[misc]
             tasks.append(group.create_task(finder.run()))
         cluster.elect("a")
         await until(lambda: all(peer.registration.registered for peer in peers.values()))

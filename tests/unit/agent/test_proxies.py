@@ -13,21 +13,29 @@ from cryptography import x509
 from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.agent.listening import listen_on
-from raftchaos.agent.proxies import NodeProxies
+from raftchaos.agent.proxies import ProxyManager
 from raftchaos.clock import SystemClock
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NotFound, ProxyUnavailable, Refused, UsageError
-from raftchaos.identity.certificates import split
+from raftchaos.errors import (
+    Conflict,
+    DataCorrupt,
+    HostEnvironmentError,
+    NotFound,
+    ProxyUnavailable,
+    Refused,
+    UsageError,
+)
+from raftchaos.identity.certificates import load_certificates
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.subprocesses.launch import free_port
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.tls.server_certificates import write_certificate
 
 UP = "127.0.0.1:9"
 
 
-class Outliving(InMemoryProxy):
+class Outliving(FakeDataPlane):
     """A proxy process that outlived its main with these sockets."""
 
     def __init__(self) -> None:
@@ -48,8 +56,8 @@ class Outliving(InMemoryProxy):
         await super().remove_proxy(name)
 
 
-def made(folder: Path, control: InMemoryProxy | None = None, **options: object) -> NodeProxies:
-    return NodeProxies(folder, control=control or Outliving(), **options)  # type: ignore[arg-type]
+def made(folder: Path, control: FakeDataPlane | None = None, **options: object) -> ProxyManager:
+    return ProxyManager(folder, control=control or Outliving(), **options)  # type: ignore[arg-type]
 
 
 async def test_a_proxy_listens_and_is_kept_with_its_port(tmp_path: Path) -> None:
@@ -78,7 +86,7 @@ async def test_the_end_of_a_peer_names_the_proxies_that_clients_use(tmp_path: Pa
 
     proxies = made(tmp_path, Counting())
     await proxies.open([(name, "127.0.0.1:0", UP, "", "") for name in ("called", "pooled", "unused")])
-    called, pooled = await proxies.missed(["called"])
+    called, pooled = await proxies.shutdown_warnings(["called"])
     assert called.startswith("the proxy called at 127.0.0.1:")
     assert pooled.endswith(f"and 2 connections with it: point your service at {UP} again")
     proxies.close()
@@ -117,10 +125,10 @@ async def test_a_port_in_use_is_named(tmp_path: Path) -> None:
     address = f"127.0.0.1:{taken.getsockname()[1]}"
     proxies = made(tmp_path)
     await proxies.open()
-    with pytest.raises(MachineUnusable, match=address):
+    with pytest.raises(HostEnvironmentError, match=address):
         await proxies.add("web", address, UP)
     assert proxies.names() == ()
-    with pytest.raises(MachineUnusable, match=address):
+    with pytest.raises(HostEnvironmentError, match=address):
         await proxies.open([("web", address, UP, "", "")])
     taken.close()
 
@@ -245,9 +253,9 @@ async def test_a_certificate_of_its_own_stays_the_same(tmp_path: Path) -> None:
     control = Outliving()
     again = made(tmp_path, control)
     await again.open()
-    assert again.uncounted() == (kept.record(),)
+    assert again.records_without_stats() == (kept.to_record(),)
     again.close()
-    certificate, expired, wrong = split(kept.own_certificate.encode())
+    certificate, expired, wrong = load_certificates(kept.own_certificate.encode())
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert names.get_values_for_type(x509.DNSName) == ["api.pay.test"]
     assert expired.subject == expired.issuer  # the one that has signed it
@@ -298,16 +306,16 @@ async def test_a_port_for_root_alone_is_explained(tmp_path: Path, monkeypatch: p
     def denied(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr("raftchaos.agent.listening._bound", denied)
+    monkeypatch.setattr("raftchaos.agent.listening._bind", denied)
     proxies = made(tmp_path)
     await proxies.open()
-    with pytest.raises(MachineUnusable) as caught:
+    with pytest.raises(HostEnvironmentError) as caught:
         await proxies.add("pay", "127.1.0.1:443", UP)
     assert "sudo sysctl net.ipv4.ip_unprivileged_port_start=443" in str(caught.value.hint)
 
 
 async def test_there_is_a_most(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PROXIES", 1)
+    monkeypatch.setattr(limits, "MAX_PROXIES", 1)
     proxies = made(tmp_path)
     await proxies.open([("web", "127.0.0.1:0", UP, "", "")])
     with pytest.raises(Refused, match="1 proxies"):
@@ -333,11 +341,11 @@ async def test_a_proxy_can_listen_and_relay_elsewhere(tmp_path: Path) -> None:
         ("127.0.0.1:0", UP, True),
         (f"[::]:{port}", UP, True),
     ):
-        assert await proxies.moves("web", listen, upstream) is moves
+        assert await proxies.would_move("web", listen, upstream) is moves
     same = await proxies.change("web", f"localhost:{port}", "127.0.0.1:10")
     assert (same.listen, same.upstream) == (first.listen, "127.0.0.1:10")
     with socket.create_server(("127.0.0.1", 0)) as taken:
-        with pytest.raises(MachineUnusable, match="cannot listen"):
+        with pytest.raises(HostEnvironmentError, match="cannot listen"):
             await proxies.change("web", f"127.0.0.1:{taken.getsockname()[1]}", UP)
         free = taken.getsockname()[1]
     assert [(one.listen, one.upstream) for one in await proxies.records()] == [(first.listen, "127.0.0.1:10")]
@@ -357,7 +365,7 @@ async def test_a_proxy_can_listen_and_relay_elsewhere(tmp_path: Path) -> None:
 
 
 class Hanging(Outliving):
-    """A proxy process that does not say any more that a proxy is gone, as `ProxyProcess` tells it."""
+    """A proxy process that does not say any more that a proxy is gone, as `ProxySupervisor` tells it."""
 
     async def remove_proxy(self, name: str) -> None:
         await super().remove_proxy(name)
@@ -389,7 +397,7 @@ async def test_names_of_proxies_are_those_that_clients_of_toxiproxy_use(tmp_path
     for name in ("mysql_master", "redis:6379", "Shop.api-1"):
         await proxies.add(name, "127.0.0.1:0", UP)
     assert proxies.names() == ("Shop.api-1", "mysql_master", "redis:6379")
-    for bad in ("", ".", "..", "a/b", "a b", "a#b", "a@b", "ä", "x" * (limits.PROXY_NAME + 1)):
+    for bad in ("", ".", "..", "a/b", "a b", "a#b", "a@b", "ä", "x" * (limits.MAX_PROXY_NAME_LENGTH + 1)):
         with pytest.raises(UsageError, match="proxy name"):
             await proxies.add(bad, "127.0.0.1:0", UP)
     proxies.close()

@@ -12,18 +12,18 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.agent.reconcile import (
-    Ask,
     Forget,
     ReportActive,
     ReportFinished,
+    RequestRun,
     Revert,
     Start,
     View,
     offer_delay,
     reconcile,
 )
-from raftchaos.agent.records import OVER, LocalRun, Phase
-from raftchaos.core.reasons import BACK, MAY_HAVE_HAPPENED
+from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
+from raftchaos.core.reasons import MAY_HAVE_HAPPENED, TARGET_RECOVERED
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
@@ -54,7 +54,7 @@ def run(status: RunStatus, **fields: Any) -> Run:
     return Run(values.pop("id", RUN), status, **values)
 
 
-def local(phase: Phase, **fields: Any) -> LocalRun:
+def local(phase: LocalRunPhase, **fields: Any) -> LocalRun:
     return LocalRun(RUN, ("proxy:web",), frozenset({"latency"}), 30.0, fields.pop("lease", 1), phase, **fields)
 
 
@@ -87,14 +87,14 @@ GRANTED = run(RunStatus.GRANTED)
 ACTIVE = run(RunStatus.ACTIVE)
 CANCELLED = run(RunStatus.REVERTING, reason="cancelled")
 LOST = run(RunStatus.INTERRUPTED, reason="nodeFailed")
-ON = local(Phase.ON, started=90.0)
-ONCE = local(Phase.ON, started=90.0, once=True)
-OFF = local(Phase.OFF, status=RunStatus.SUCCEEDED, effects=EFFECT)
+ON = local(LocalRunPhase.ON, started=90.0)
+ONCE = local(LocalRunPhase.ON, started=90.0, once=True)
+OFF = local(LocalRunPhase.OFF, status=RunStatus.SUCCEEDED, effects=EFFECT)
 INTERRUPTED = RunStatus.INTERRUPTED
 DONE = ReportFinished(RUN, RunStatus.SUCCEEDED, "", EFFECT)
 
 TABLE: list[tuple[str, View, list[object]]] = [
-    ("a planned run is asked for", view(PLANNED), [Ask(RUN)]),
+    ("a planned run is asked for", view(PLANNED), [RequestRun(RUN)]),
     ("not without a lease", view(PLANNED, lease_left=0.0), []),
     ("not with a lease that is about to end", view(PLANNED, lease_left=0.4), []),
     ("not while halted", halted(view(PLANNED)), []),
@@ -116,7 +116,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
         view(GRANTED, grants={RUN: 1}, lease_left=0.0),
         [ReportFinished(RUN, INTERRUPTED, "leaseEnded")],
     ),
-    ("over stays over", view(GRANTED, grants={RUN: OVER}), [ReportFinished(RUN, INTERRUPTED, "leaseEnded")]),
+    ("over stays over", view(GRANTED, grants={RUN: EXPIRED_EPOCH}), [ReportFinished(RUN, INTERRUPTED, "leaseEnded")]),
     ("a grant of an earlier start is never injected", view(run(RunStatus.GRANTED, incarnation=6)),
      [ReportFinished(RUN, INTERRUPTED, "peerRestarted")]),
     ("it is told once the reaper has reverted it", view(run(RunStatus.ACTIVE, incarnation=6), clean=False), []),
@@ -154,13 +154,13 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("its task is gone", view(here=ON), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
     ("the reaper has reverted it", view(ACTIVE, here=ON, reverted={str(RUN): EFFECT}),
      [Revert(RUN, INTERRUPTED, "leaseEnded")]),
-    ("an injection under way is let be", view(CANCELLED, here=local(Phase.STARTING)), []),
-    ("a revert under way is let be", view(CANCELLED, here=local(Phase.REVERTING)), []),
-    ("one that does not work is told", view(ACTIVE, here=local(Phase.REVERTING, stuck=True, problem="no")),
+    ("an injection under way is let be", view(CANCELLED, here=local(LocalRunPhase.STARTING)), []),
+    ("a revert under way is let be", view(CANCELLED, here=local(LocalRunPhase.REVERTING)), []),
+    ("one that does not work is told", view(ACTIVE, here=local(LocalRunPhase.REVERTING, stuck=True, problem="no")),
      [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")]),
     ("what is done once lasts until its targets are back", view(ACTIVE, here=ONCE), []),
     ("is told like others", view(GRANTED, here=ONCE), [ReportActive(RUN)]),
-    ("is over then", view(ACTIVE, here=ONCE, troubles={str(RUN): BACK}), [Revert(RUN, RunStatus.DONE)]),
+    ("is over then", view(ACTIVE, here=ONCE, troubles={str(RUN): TARGET_RECOVERED}), [Revert(RUN, RunStatus.DONE)]),
     ("or after its time", view(ACTIVE, here=ONCE, now=120.0), [Revert(RUN, RunStatus.DONE)]),
     ("needs no lease", view(ACTIVE, here=ONCE, lease_left=0.0, reverted={str(RUN): ()}), []),
     ("is done, whoever ends it", view(CANCELLED, here=ONCE), [Revert(RUN, RunStatus.DONE)]),
@@ -169,7 +169,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
      [Revert(RUN, INTERRUPTED, "peerRestarted")]),
     ("the end is told", view(ACTIVE, here=OFF), [DONE]),
     ("for its effect also after the cluster ended it", view(LOST, here=OFF), [DONE]),
-    ("once", view(LOST, here=dataclasses.replace(OFF, told=True)), [Forget(RUN)]),
+    ("once", view(LOST, here=dataclasses.replace(OFF, end_reported=True)), [Forget(RUN)]),
     ("and forgotten when it is known", view(replace(LOST, effects=EFFECT), here=OFF), [Forget(RUN)]),
     ("or its task is gone", view(here=OFF), [Forget(RUN)]),
 ]  # fmt: skip
@@ -187,18 +187,20 @@ def test_a_revert_that_works_at_last_is_told() -> None:
 
 
 def test_nothing_is_injected_into_a_target_that_something_else_may_still_be_on() -> None:
-    other = LocalRun(RUN._replace(task="older"), ("proxy:web",), frozenset({"latency"}), 1.0, 1, Phase.REVERTING)
+    other = LocalRun(
+        RUN._replace(task="older"), ("proxy:web",), frozenset({"latency"}), 1.0, 1, LocalRunPhase.REVERTING
+    )
     assert list(reconcile(view(GRANTED, here=other)).actions) == []
-    other.phase = Phase.STARTING
+    other.phase = LocalRunPhase.STARTING
     assert list(reconcile(view(GRANTED, here=other)).actions) == []
 
 
 def test_grants_of_a_lease_that_ended_between_two_looks_stay_over() -> None:
     first = reconcile(view(GRANTED, ready=False))
-    assert first.grants == {RUN: 1}
-    second = reconcile(view(GRANTED, ready=False, grants=first.grants, lease_epoch=3))
-    assert second.grants == {RUN: OVER}
-    third = reconcile(view(GRANTED, grants=second.grants, lease_epoch=3))
+    assert first.grant_epochs == {RUN: 1}
+    second = reconcile(view(GRANTED, ready=False, grants=first.grant_epochs, lease_epoch=3))
+    assert second.grant_epochs == {RUN: EXPIRED_EPOCH}
+    third = reconcile(view(GRANTED, grants=second.grant_epochs, lease_epoch=3))
     assert Start(RUN) not in third.actions
 
 
@@ -207,14 +209,14 @@ def test_an_offer_is_asked_for_after_a_delay_of_its_own() -> None:
     delay = offer_delay("a", OFFER)
     first = reconcile(view(offer))
     assert first.actions == ()
-    assert reconcile(view(offer, now=100.0 + delay - 0.001, offered=first.offered)).actions == ()
-    assert reconcile(view(offer, now=100.0 + delay, offered=first.offered)).actions == (Ask(OFFER),)
+    assert reconcile(view(offer, now=100.0 + delay - 0.001, offered=first.offered_at)).actions == ()
+    assert reconcile(view(offer, now=100.0 + delay, offered=first.offered_at)).actions == (RequestRun(OFFER),)
 
 
 def test_delays_differ_between_nodes_and_stay_within_their_bound() -> None:
     delays = {offer_delay(f"node-{number}", OFFER) for number in range(200)}
     assert len(delays) == 200
-    assert all(0 <= delay < limits.OFFER_DELAY for delay in delays)
+    assert all(0 <= delay < limits.MAX_OFFER_JITTER for delay in delays)
 
 
 @pytest.mark.parametrize(
@@ -225,9 +227,9 @@ def test_a_node_takes_one_place_of_an_offered_step(status: RunStatus, asks: bool
     offer = run(RunStatus.PLANNED, id=OFFER._replace(attempt=2), node=ANY_NODE, incarnation=0)
     mine = run(status, id=OFFER)
     types = frozenset({"latency"})
-    here = LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, Phase.ON, started=99.0) if mine.live else None
+    here = LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, LocalRunPhase.ON, started_at=99.0) if mine.live else None
     seen = view(offer, mine, here=here, offered={offer.id: 0.0})
-    assert (Ask(offer.id) in reconcile(seen).actions) is asks
+    assert (RequestRun(offer.id) in reconcile(seen).actions) is asks
 
 
 @pytest.mark.parametrize("node", [replace(NODE, drained=True), replace(NODE, status=NodeStatus.FAILED), None])
@@ -245,7 +247,7 @@ def views(draw: st.DrawFn) -> View:
         reason=draw(st.sampled_from(["", "paused"])),
     )
     here = local(
-        draw(st.sampled_from(Phase)),
+        draw(st.sampled_from(LocalRunPhase)),
         lease=draw(st.integers(1, 2)),
         started=draw(st.sampled_from([60.0, 90.0])),
         stuck=draw(st.booleans()),
@@ -263,7 +265,7 @@ def views(draw: st.DrawFn) -> View:
         stopping=draw(st.booleans()),
         reverted=draw(st.sampled_from([{}, {str(RUN): EFFECT}])),
         unfinished=draw(st.sampled_from([frozenset(), frozenset({str(RUN)})])),
-        grants=draw(st.sampled_from([{}, {RUN: OVER}, {RUN: 1}, {RUN: 2}])),
+        grants=draw(st.sampled_from([{}, {RUN: EXPIRED_EPOCH}, {RUN: 1}, {RUN: 2}])),
     )
     return halted(seen) if draw(st.booleans()) else seen
 
@@ -271,7 +273,7 @@ def views(draw: st.DrawFn) -> View:
 @given(views())
 def test_properties_of_every_decision(seen: View) -> None:
     decision = reconcile(seen)
-    here = seen.local.get(RUN)
+    here = seen.local_runs.get(RUN)
     touching = [action for action in decision.actions if isinstance(action, Start | Revert)]
     assert len(touching) <= 1
     if not seen.replayed:
@@ -280,21 +282,25 @@ def test_properties_of_every_decision(seen: View) -> None:
         if isinstance(action, Start):
             wanted = seen.state.runs[RUN]
             assert (wanted.status, wanted.node, wanted.incarnation) == (RunStatus.GRANTED, "a", 7)
-            assert seen.leased
+            assert seen.has_lease
             assert seen.clean
             assert seen.ready
             assert not seen.halted
             assert not seen.state.halted
             assert not seen.stopping
             assert here is None
-            assert seen.grants.get(RUN, seen.lease_epoch) == seen.lease_epoch
+            assert seen.grant_epochs.get(RUN, seen.lease_epoch) == seen.lease_epoch
             assert str(RUN) not in seen.reverted
             assert str(RUN) not in seen.unfinished
-    if here is not None and here.phase is Phase.ON and (not seen.leased or here.lease != seen.lease_epoch):
+    if (
+        here is not None
+        and here.phase is LocalRunPhase.ON
+        and (not seen.has_lease or here.lease_epoch != seen.lease_epoch)
+    ):
         assert any(isinstance(action, Revert) for action in touching)
     for action in decision.actions:
         if isinstance(action, ReportFinished) and here is None:
             assert seen.clean
             assert str(RUN) not in seen.unfinished
         if isinstance(action, Forget | ReportFinished) and here is not None:
-            assert here.phase is Phase.OFF or here.stuck
+            assert here.phase is LocalRunPhase.OFF or here.stuck

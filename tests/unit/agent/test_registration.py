@@ -9,17 +9,17 @@ import pytest
 
 from raftchaos.core.commands import RegisterNode, RemoveNode, UpdateProxies, encode
 from raftchaos.errors import Conflict
-from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
 
-def play(scenario: Callable[[Cluster, Peer], Awaitable[None]], **attributes: object) -> None:
+def play(scenario: Callable[[LeaseCluster, LeasePeer], Awaitable[None]], **attributes: object) -> None:
     """Runs a scenario beside the registration of one peer, which has these attributes; nobody leads at first."""
 
     async def main() -> None:
-        cluster = Cluster("a", "b")
-        peer = Peer(cluster, "a")
+        cluster = LeaseCluster("a", "b")
+        peer = LeasePeer(cluster, "a")
         for name, value in attributes.items():
             setattr(peer, name, value)
         async with asyncio.TaskGroup() as group:
@@ -31,7 +31,7 @@ def play(scenario: Callable[[Cluster, Peer], Awaitable[None]], **attributes: obj
 
 
 def test_it_registers_this_start_of_the_peer_once_somebody_leads() -> None:
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         await asyncio.sleep(1.0)
         assert not peer.log.proposals
         cluster.elect("b")
@@ -45,7 +45,7 @@ def test_it_registers_this_start_of_the_peer_once_somebody_leads() -> None:
 def test_it_waits_until_the_last_start_is_reverted() -> None:
     """Schedule reap_owner: registering says that the faults of the last incarnation are off."""
 
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await asyncio.sleep(5.0)
         assert not peer.log.proposals
@@ -56,7 +56,7 @@ def test_it_waits_until_the_last_start_is_reverted() -> None:
 
 
 def test_it_repeats_with_the_same_request_id_until_there_is_an_answer() -> None:
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         peer.log.lose_answers = 3
         cluster.elect("b")
         await peer.registration.wait()
@@ -67,10 +67,10 @@ def test_it_repeats_with_the_same_request_id_until_there_is_an_answer() -> None:
 
 
 def test_a_name_that_another_data_directory_has_is_fatal() -> None:
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await peer.registration.wait()
-        second = Peer(cluster, "a")
+        second = LeasePeer(cluster, "a")
         second.directory = "another"
         second.request_ids.next()
         await second.registration.run()
@@ -81,7 +81,7 @@ def test_a_name_that_another_data_directory_has_is_fatal() -> None:
 
 
 def test_a_change_of_the_proxies_is_told_once() -> None:
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await peer.registration.wait()
         peer.registration.proxies_changed()
@@ -98,7 +98,7 @@ def test_a_change_of_the_proxies_is_told_once() -> None:
 
 
 def test_proxies_that_change_while_an_answer_is_awaited_are_told_afterwards() -> None:
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         peer.log.lose_answers = 1
         cluster.elect("b")
         await asyncio.sleep(0.1)
@@ -112,7 +112,7 @@ def test_proxies_that_change_while_an_answer_is_awaited_are_told_afterwards() ->
 
 
 def test_a_node_that_was_removed_goes_on() -> None:
-    async def scenario(cluster: Cluster, peer: Peer) -> None:
+    async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await peer.registration.wait()
         cluster.append("b:1:1", encode(RegisterNode("b", 1, "dir-b", "", "")))

@@ -11,14 +11,14 @@ from raftchaos.agent.scheduler import Scheduler
 from raftchaos.core.commands import CancelTask, FinishTask, SaveSchedule
 from raftchaos.errors import ApiServerFailed, Refused
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.schedules import Schedule, When
-from raftchaos.model.timetable import following
-from tests.support.agent.lease_cluster import Cluster, Peer
+from raftchaos.model.schedules import Schedule, ScheduleTiming
+from raftchaos.model.timetable import next_due_ms
+from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
-WHEN = When(cron="*/5 * * * *")
+WHEN = ScheduleTiming(cron="*/5 * * * *")
 
 
 class Looked:
@@ -37,10 +37,10 @@ class Looked:
         return orchestration
 
 
-def play(scenario: Callable[[Cluster, dict[str, Peer], Looked], Awaitable[None]]) -> None:
+def play(scenario: Callable[[LeaseCluster, dict[str, LeasePeer], Looked], Awaitable[None]]) -> None:
     async def main() -> None:
-        cluster, looked = Cluster("a", "b", "c"), Looked()
-        peers = {name: Peer(cluster, name) for name in cluster.names}
+        cluster, looked = LeaseCluster("a", "b", "c"), Looked()
+        peers = {name: LeasePeer(cluster, name) for name in cluster.names}
         schedulers = [
             Scheduler(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=looked)  # type: ignore[misc]
             for peer in peers.values()
@@ -51,7 +51,7 @@ def play(scenario: Callable[[Cluster, dict[str, Peer], Looked], Awaitable[None]]
             cluster.elect("a")
             await until(lambda: all(peer.registration.registered for peer in peers.values()))
             now_ms = int(peers["a"].clock.wall() * 1000)
-            wanted = Schedule("test", orchestration(), WHEN, next_ms=following(WHEN, now_ms, "test"))
+            wanted = Schedule("test", orchestration(), WHEN, next_ms=next_due_ms(WHEN, now_ms, "test"))
             await peers["a"].this.write(SaveSchedule(wanted))
             await scenario(cluster, peers, looked)
             for task in tasks:
@@ -60,12 +60,12 @@ def play(scenario: Callable[[Cluster, dict[str, Peer], Looked], Awaitable[None]]
     run_virtually(main)
 
 
-def _firings(peer: Peer) -> list[tuple[str, str]]:
+def _firings(peer: LeasePeer) -> list[tuple[str, str]]:
     return [(firing.task, firing.reason) for firing in peer.state().schedules["test"].firings]
 
 
 def test_each_time_starts_one_task() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         await asyncio.sleep(601)
         assert len(_firings(peers["b"])) == 2
         assert len(peers["b"].state().tasks) == 1  # nobody ends it here
@@ -75,7 +75,7 @@ def test_each_time_starts_one_task() -> None:
 
 
 def test_a_leader_that_is_lost_while_it_starts_one_starts_no_second() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         looked.seconds = 3
         due = peers["a"].state().schedules["test"].next_ms
         await asyncio.sleep(due / 1000 - peers["a"].clock.wall() + 1.5)
@@ -91,7 +91,7 @@ def test_a_leader_that_is_lost_while_it_starts_one_starts_no_second() -> None:
 
 
 def test_after_an_hour_without_a_majority_nothing_piles_up() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         await asyncio.sleep(10)
         cluster.separate()
         await asyncio.sleep(3600)
@@ -104,12 +104,12 @@ def test_after_an_hour_without_a_majority_nothing_piles_up() -> None:
 
 
 def test_a_clock_that_was_ahead_for_a_minute_costs_no_time_of_a_schedule() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         clocks = [cluster.clock, *(peer.clock for peer in peers.values())]
         soon = int(peers["a"].clock.wall() + 240) * 1000
-        random = When(mean_seconds=600.0)
-        for name, when in (("once", When(at_ms=soon)), ("random", random)):
-            wanted = Schedule(name, orchestration(), when, next_ms=following(when, soon - 240_000, name))
+        random = ScheduleTiming(mean_seconds=600.0)
+        for name, when in (("once", ScheduleTiming(at_ms=soon)), ("random", random)):
+            wanted = Schedule(name, orchestration(), when, next_ms=next_due_ms(when, soon - 240_000, name))
             await peers["a"].this.write(SaveSchedule(wanted))
         for seconds in (365 * 86_400.0, 0.0):
             for clock in clocks:
@@ -130,7 +130,7 @@ def test_a_clock_that_was_ahead_for_a_minute_costs_no_time_of_a_schedule() -> No
 
 
 def test_a_clock_that_is_set_back_over_a_time_starts_no_second_task() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         await until(lambda: _firings(peers["a"]), 400)
         ((task, _),) = _firings(peers["a"])
         await peers["a"].this.write(CancelTask(task, ""))
@@ -146,8 +146,8 @@ def test_a_clock_that_is_set_back_over_a_time_starts_no_second_task() -> None:
 def test_a_leader_that_does_not_know_a_time_zone_goes_on(caplog: pytest.LogCaptureFixture) -> None:
     """Another machine knew it, and took the schedule."""
 
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
-        strange = Schedule("a", orchestration(), When("*/5 * * * *", time_zone="Europe/New_Town"), next_ms=1)
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
+        strange = Schedule("a", orchestration(), ScheduleTiming("*/5 * * * *", time_zone="Europe/New_Town"), next_ms=1)
         await peers["a"].this.write(SaveSchedule(strange))
         await until(lambda: _firings(peers["a"]), 400)
         assert peers["a"].state().schedules["a"].next_ms == 1, "another leader may know it"
@@ -157,7 +157,7 @@ def test_a_leader_that_does_not_know_a_time_zone_goes_on(caplog: pytest.LogCaptu
 
 
 def test_why_it_could_not_start_is_told() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         looked.refuses = "no pod matches"
         await until(lambda: _firings(peers["a"]), 400)
         assert _firings(peers["a"]) == [("", "no pod matches")]
@@ -166,7 +166,7 @@ def test_why_it_could_not_start_is_told() -> None:
 
 
 def test_an_api_server_that_is_away_for_a_minute_costs_no_time_of_a_schedule() -> None:
-    async def scenario(cluster: Cluster, peers: dict[str, Peer], looked: Looked) -> None:
+    async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         looked.silent = True
         due = peers["a"].state().schedules["test"].next_ms
         await asyncio.sleep(due / 1000 - peers["a"].clock.wall() + 60)

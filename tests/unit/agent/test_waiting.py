@@ -5,34 +5,34 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.agent.waiting import Waiting
+from raftchaos.agent.waiting import StartThrottle
 from raftchaos.core import commands as c
 from raftchaos.model.resolved import SafetyLimits, TargetRule
 from raftchaos.model.runs import RunId
 from tests.support.agent.agent_driver import ShiftedClock
-from tests.support.core.state_machine_driver import World
+from tests.support.core.state_machine_driver import StateMachineDriver
 from tests.support.core_tasks import plan_first_run, start_run
 
 
 def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -> None:
-    world, clock = World(3), ShiftedClock()
-    waiting = Waiting(clock)
+    world, clock = StateMachineDriver(3), ShiftedClock()
+    waiting = StartThrottle(clock)
     limited = plan_first_run(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
     other = plan_first_run(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
     run = RunId.parse(limited)
 
     def needless() -> bool:
-        return waiting.needless(world.state, run, "n1")
+        return waiting.should_skip(world.state, run, "n1")
 
     def ask() -> dict[str, Any]:
-        waiting.asks(run, ("proxy:web",))
+        waiting.record_request(run, ("proxy:web",))
         return start_run(world, limited)
 
     assert start_run(world, other, node="n2", directory="dir-n2")["granted"]
     assert not needless()  # nobody has asked yet
     ask()
     assert needless()
-    clock.shift += limits.ASK_AGAIN
+    clock.shift += limits.START_REQUEST_INTERVAL
     assert not needless()  # or the planner would skip it
     world.now_ms += 4_000
     ask()
@@ -44,9 +44,9 @@ def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -
 
 def test_a_peer_that_has_just_started_asks_at_once() -> None:
     """Who has asked before it, and how long ago, it cannot know."""
-    world = World(3)
+    world = StateMachineDriver(3)
     limited = plan_first_run(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
     other = plan_first_run(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
     assert start_run(world, other, node="n2", directory="dir-n2")["granted"]
     start_run(world, limited)
-    assert not Waiting(ShiftedClock()).needless(world.state, RunId.parse(limited), "n1")
+    assert not StartThrottle(ShiftedClock()).should_skip(world.state, RunId.parse(limited), "n1")

@@ -17,23 +17,23 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.analytics.analyst.desk import Desk
+from raftchaos.analytics.analyst.desk import AnalystService
 from raftchaos.analytics.analyst.niceness import NICENESS
 from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, Answer, Faults, Question, Traffic
-from raftchaos.analytics.analyst.serving import answered
+from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate, Query, QueryResult, TrafficUpdate
+from raftchaos.analytics.analyst.serving import encode_reply
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.clock import SystemClock
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.model.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
-from raftchaos.peer.recorder import Recorder
-from raftchaos.proxy.process import ProxyProcess
-from raftchaos.records.frames import listener
-from tests.support.fakes.fake_analyst import Analyst
-from tests.support.fakes.fake_clock import SteppedClock
+from raftchaos.peer.recorder import AnalyticsFeed
+from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.records.frames import frame_receiver
+from tests.support.fakes.fake_analyst import FakeAnalyst
+from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until
 
 START = 1_700_000_000.0 // 3600 * 3600
@@ -50,12 +50,12 @@ async def analyst(tmp_path: Path) -> AsyncIterator[AnalystProcess]:
         await running
 
 
-def cell(clock: SystemClock) -> Traffic:
-    return Traffic(Cell(int(clock.wall()), counts={"type": {"request": (10, 0)}}).encode())
+def cell(clock: SystemClock) -> TrafficUpdate:
+    return TrafficUpdate(TrafficBucket(int(clock.wall()), counts={"type": {"request": (10, 0)}}).encode())
 
 
 async def metrics(analyst: AnalystProcess) -> list[str]:
-    found: list[str] = json.loads(await analyst.ask("metrics", timeout=60.0))["metrics"]
+    found: list[str] = json.loads(await analyst.query("metrics", timeout=60.0))["metrics"]
     return found
 
 
@@ -68,10 +68,10 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
     assert pid is not None
     os.kill(pid, signal.SIGSTOP)
     with monkeypatch.context() as patch:
-        patch.setattr(limits, "ANALYST_SILENT", 3)
-        patch.setattr(limits, "ANALYST_END", 0.2)
+        patch.setattr(limits, "ANALYST_SILENCE_TIMEOUT", 3)
+        patch.setattr(limits, "ANALYST_EXIT_TIMEOUT", 0.2)
         with pytest.raises(AnalystUnavailable, match="gone: it was silent for 3 s"):
-            await analyst.ask("metrics")
+            await analyst.query("metrics")
     assert "total_events" in await metrics(analyst)
     assert analyst.restarts == 1
     assert analyst.pid != pid
@@ -81,7 +81,7 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
 
 async def test_it_stands_back_only_while_nobody_waits_for_an_answer(analyst: AnalystProcess) -> None:
     """On a busy machine it would else get too little to answer in time, though that is when it is asked."""
-    await analyst.ask("metrics", timeout=60.0)
+    await analyst.query("metrics", timeout=60.0)
     pid, own = analyst.pid, os.nice(0)
     assert pid is not None
 
@@ -93,7 +93,7 @@ async def test_it_stands_back_only_while_nobody_waits_for_an_answer(analyst: Ana
     back = min(NICENESS, 19 - own) if privileged else 1
     await until(lambda: niceness()[0] == back)
     os.kill(pid, signal.SIGSTOP)
-    asked = asyncio.create_task(analyst.ask("metrics", timeout=60.0))
+    asked = asyncio.create_task(analyst.query("metrics", timeout=60.0))
     await until(lambda: niceness() == (0 if privileged else 1, 0))
     os.kill(pid, signal.SIGCONT)
     await asked
@@ -101,81 +101,83 @@ async def test_it_stands_back_only_while_nobody_waits_for_an_answer(analyst: Ana
 
 
 async def test_it_is_told_and_asked_and_refuses_what_makes_no_sense(analyst: AnalystProcess) -> None:
-    analyst.tell(cell(SystemClock()))
+    analyst.send(cell(SystemClock()))
     assert 'requests{node="node-1"}' in await metrics(analyst)
     with pytest.raises(NotFound, match="expected one of anomalies"):
-        await analyst.ask("nonsense")
+        await analyst.query("nonsense")
     with pytest.raises(NotFound, match="no metric 'nonsense'"):
-        await analyst.ask("trend", metric="nonsense", start=0.0, end=1.0)
+        await analyst.query("trend", metric="nonsense", start=0.0, end=1.0)
     with pytest.raises(AnalystUnavailable, match="within 0 s"):
-        await analyst.ask("metrics", timeout=0)
+        await analyst.query("metrics", timeout=0)
 
 
 async def test_what_waits_for_it_is_bounded_and_what_is_dropped_is_counted(tmp_path: Path) -> None:
     analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # nothing runs it
-    for _ in range(limits.ANALYST_QUEUE + 5):
-        analyst.tell(cell(SystemClock()))
+    for _ in range(limits.MAX_ANALYST_QUEUE + 5):
+        analyst.send(cell(SystemClock()))
     assert analyst.dropped == 5
-    asked = [asyncio.create_task(analyst.ask("metrics", timeout=0.5)) for _ in range(limits.ANALYST_QUESTIONS)]
+    asked = [asyncio.create_task(analyst.query("metrics", timeout=0.5)) for _ in range(limits.MAX_ANALYST_QUERIES)]
     await asyncio.sleep(0)
-    with pytest.raises(Busy, match=f"{limits.ANALYST_QUESTIONS} requests"):
-        await analyst.ask("metrics")
+    with pytest.raises(Busy, match=f"{limits.MAX_ANALYST_QUERIES} requests"):
+        await analyst.query("metrics")
     assert all(isinstance(end, AnalystUnavailable) for end in await asyncio.gather(*asked, return_exceptions=True))
 
 
 def test_a_question_that_nobody_waits_for_is_not_answered(tmp_path: Path) -> None:
     clock = SystemClock()
-    desk = Desk(tmp_path, "node-1", clock)
-    assert desk.take(Question(1, clock.boot() - 1, "metrics", {})) is None
-    assert desk.take(Question(1, clock.boot() + 60, "metrics", {})) is not None
+    desk = AnalystService(tmp_path, "node-1", clock)
+    assert desk.handle_message(Query(1, clock.boot() - 1, "metrics", {})) is None
+    assert desk.handle_message(Query(1, clock.boot() + 60, "metrics", {})) is not None
 
 
-def go_on(desk: Desk, clock: SteppedClock, minutes: int, *, error: bool = False) -> AnalystReport:
+def go_on(desk: AnalystService, clock: FakeClock, minutes: int, *, error: bool = False) -> AnalystReport:
     """Fifty requests a minute; the last report."""
     for _ in range(minutes * 2):
-        desk.take(Traffic(Cell(int(clock.now), counts={"type": {"request": (25, 25 * error)}}).encode()))
+        desk.handle_message(
+            TrafficUpdate(TrafficBucket(int(clock.now), counts={"type": {"request": (25, 25 * error)}}).encode())
+        )
         clock.now += 30.0
-    return desk.look()
+    return desk.tick()
 
 
-def found(analyst: Analyst) -> list[dict[str, Any]]:
+def found(analyst: FakeAnalyst) -> list[dict[str, Any]]:
     told: list[dict[str, Any]] = json.loads(analyst.answer("anomalies", since=0.0))["anomalies"]
     return told
 
 
 def test_what_a_fault_explains_is_expected_after_a_restart_too(tmp_path: Path) -> None:
-    clock = SteppedClock(START)
-    analyst = Analyst(tmp_path, "node-1", clock)
+    clock = FakeClock(START)
+    analyst = FakeAnalyst(tmp_path, "node-1", clock)
     go_on(analyst.desk, clock, 40)
-    analyst.desk.take(Faults((KnownFault("run", clock.now - 5.0, nodes=frozenset({"node-1"})),)))
+    analyst.desk.handle_message(FaultUpdate((KnownFault("run", clock.now - 5.0, nodes=frozenset({"node-1"})),)))
     go_on(analyst.desk, clock, 4, error=True)
     before = found(analyst)
     assert before
     assert all(one["explainedBy"] == ["run"] and one["expected"] for one in before)
     analyst.desk.save()
-    again = Analyst(tmp_path, "node-1", clock)
+    again = FakeAnalyst(tmp_path, "node-1", clock)
     assert {one["id"]: one["expected"] for one in found(again)} == {one["id"]: True for one in before}
 
 
 def test_what_a_clock_leaps_over_is_no_silence(tmp_path: Path) -> None:
-    clock = SteppedClock(START)
-    analyst = Analyst(tmp_path, "node-1", clock)
-    assert go_on(analyst.desk, clock, 24 * 60 + 30).worst == 0.0
+    clock = FakeClock(START)
+    analyst = FakeAnalyst(tmp_path, "node-1", clock)
+    assert go_on(analyst.desk, clock, 24 * 60 + 30).max_severity == 0.0
     clock.now += 7200.0  # the machine slept
-    assert go_on(analyst.desk, clock, 10).worst == 0.0
+    assert go_on(analyst.desk, clock, 10).max_severity == 0.0
     assert found(analyst) == []
     for _ in range(20):  # but nothing in a time in which it was there is
         clock.now += 30.0
-        analyst.desk.look()
+        analyst.desk.tick()
     assert [one["type"] for one in found(analyst)][:1] == ["unexpected_quiet"]
 
 
 def test_a_sum_that_fails_does_not_end_the_recording(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    clock = SteppedClock(START)
-    desk = Desk(tmp_path, "node-1", clock)
+    clock = FakeClock(START)
+    desk = AnalystService(tmp_path, "node-1", clock)
     before = go_on(desk, clock, 2)
     with monkeypatch.context() as patch:
-        patch.setattr(desk._engine, "worst", lambda **_: 1 / 0)
+        patch.setattr(desk._engine, "max_severity", lambda **_: 1 / 0)
         assert go_on(desk, clock, 1) is before
     assert (tmp_path / "recording").exists()
     assert go_on(desk, clock, 1) is not before
@@ -185,69 +187,69 @@ async def test_an_analyst_that_is_new_hears_which_faults_are_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """And what main could not hand on is counted as not recorded."""
-    monkeypatch.setattr(limits, "CELL_SECONDS", 0.01)
+    monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
-    analyst, proxy = AnalystProcess(tmp_path, "node-1", clock), ProxyProcess(tmp_path / "proxy.sock", clock)
-    proxy.cells_dropped = 3
+    analyst, proxy = AnalystProcess(tmp_path, "node-1", clock), ProxySupervisor(tmp_path / "proxy.sock", clock)
+    proxy.dropped_buckets = 3
     health = NodeHealth("node-1", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    recorder = Recorder(analyst, health, proxy, "node-1")
+    recorder = AnalyticsFeed(analyst, health, proxy, "node-1")
     for run in ("one", "two"):
         data = {"from": "granted", "to": "active"}
         recorder.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="node-1", run=run, data=data))
     data = {"from": "active", "to": "succeeded"}
     recorder.on_event(Event(2, 0, EventType.RUN_STATUS, 9_000, node="node-1", run="two", data=data))
     one, two = (KnownFault(run, 5.0, nodes=frozenset({"node-1"})) for run in ("one", "two"))
-    assert faults_told(analyst) == [Faults((one,)), Faults((two,)), Faults((replace(two, end=9.0),))]
+    assert faults_told(analyst) == [FaultUpdate((one,)), FaultUpdate((two,)), FaultUpdate((replace(two, end=9.0),))]
     running = asyncio.create_task(recorder.run())
     try:
         for pid, dropped in ((7, 0), (8, 0), (8, 1)):  # of one that is started, of its successor, of what that missed
             analyst.pid, analyst.dropped = pid, dropped
             async with asyncio.timeout(10):
-                await analyst._news.wait()
-            assert faults_told(analyst) == [Faults((one,), complete=True)]
+                await analyst._has_messages.wait()
+            assert faults_told(analyst) == [FaultUpdate((one,), complete=True)]
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
     assert recorder.dropped == 3 + 1
 
 
-def faults_told(analyst: AnalystProcess) -> list[Faults]:
+def faults_told(analyst: AnalystProcess) -> list[FaultUpdate]:
     """What waits for an analyst that nothing runs, of faults."""
     waiting: list[Any] = []
-    hear = listener(FROM_MAIN, waiting.append, limits.ANALYST_MESSAGE)
+    hear = frame_receiver(FROM_MAIN, waiting.append, limits.MAX_ANALYST_MESSAGE_BYTES)
     while analyst._queue:
         hear(analyst._queue.popleft())
-    analyst._news.clear()
-    return [message for message in waiting if isinstance(message, Faults)]
+    analyst._has_messages.clear()
+    return [message for message in waiting if isinstance(message, FaultUpdate)]
 
 
 def test_a_fault_whose_end_was_missed_is_not_on_forever(tmp_path: Path) -> None:
-    clock = SteppedClock(START)
-    desk = Desk(tmp_path, "node-1", clock)
+    clock = FakeClock(START)
+    desk = AnalystService(tmp_path, "node-1", clock)
     began = clock.now
     one, two = (KnownFault(name, began) for name in ("one", "two"))
-    desk.take(Faults((one, two)))
+    desk.handle_message(FaultUpdate((one, two)))
     clock.now += 60.0
-    desk.take(Faults((two,), complete=True))
+    desk.handle_message(FaultUpdate((two,), complete=True))
     assert {fault.id: fault.end for fault in desk._analytics.faults} == {"one": began + 60.0, "two": None}
 
 
 def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:
     told: list[Any] = []
-    hear = listener(TO_MAIN, told.append, limits.ANALYST_MESSAGE)
-    hear(answered(Answer(7, b"[1.5]")))
-    hear(answered(Answer(7, bytes(limits.ANALYST_MESSAGE))))
+    hear = frame_receiver(TO_MAIN, told.append, limits.MAX_ANALYST_MESSAGE_BYTES)
+    hear(encode_reply(QueryResult(7, b"[1.5]")))
+    hear(encode_reply(QueryResult(7, bytes(limits.MAX_ANALYST_MESSAGE_BYTES))))
     answer, refused = told
-    assert answer == Answer(7, b"[1.5]")
+    assert answer == QueryResult(7, b"[1.5]")
     assert (refused.number, refused.code) == (7, "usage")
     assert "expected a shorter range" in refused.message
 
 
 async def test_a_question_that_is_too_large_is_refused(tmp_path: Path) -> None:
     analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # nothing runs it
-    half = {"node-2": bytes(limits.PEERS_ANSWERS)}
+    half = {"node-2": bytes(limits.MAX_FANOUT_BYTES)}
     with pytest.raises(TooLarge, match="'together' is too large"):
-        await analyst.ask("together", answers=[half, half])
+        await analyst.query("together", answers=[half, half])
 
 
 def test_it_stands_back_before_it_imports_numbers() -> None:

@@ -79,7 +79,7 @@ def said(node: str, what: str, value: Any) -> bytes:
         said("n1", "anomalies", {}),
         said("n1", "anomalies", [{}]),
         said("n1", "anomalies", [{"severity": math.nan}]),
-        said("n1", "anomalies", [0] * (limits.PEER_FINDINGS + 1)),
+        said("n1", "anomalies", [0] * (limits.MAX_PEER_FINDINGS + 1)),
         said("n1", "anomalies", [1e999]),
         b'{"node": "n1", "anomalies": [1e999]}',
     ],

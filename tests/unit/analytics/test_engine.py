@@ -101,8 +101,8 @@ def test_what_a_fault_explains_is_expected() -> None:
     found = engine.get_anomalies(START)
     assert found
     assert all(one.expected and one.explained_by == ("t/1/0/node-1/1",) for one in found)
-    assert engine.worst() > 0.5
-    assert engine.worst(expected=False) == 0.0
+    assert engine.max_severity() > 0.5
+    assert engine.max_severity(expected=False) == 0.0
 
 
 def test_insights_come_due_and_say_how_right_they_were() -> None:

@@ -18,7 +18,7 @@ from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, Pred
 from raftchaos.analytics.forecasts.model_cache import CachedModel
 from raftchaos.analytics.forecasts.results import to_forecast, to_insight, with_outcome
 from raftchaos.analytics.forecasts.wording import model_name, recommendation
-from raftchaos.analytics.recording.metrics import bounds
+from raftchaos.analytics.recording.metrics import value_bounds
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Insight
@@ -205,13 +205,13 @@ def test_impossible_values_are_not_predicted() -> None:
     model = fit_model(hourly(np.random.default_rng(13).poisson(1.0, 60).astype(np.float64)), 20)
     prediction = model.predict(20)
     assert prediction.interval(0.95)[0].min() < 0
-    insight = to_insight("total_events", prediction, bounds=bounds("total_events"))
+    insight = to_insight("total_events", prediction, bounds=value_bounds("total_events"))
     assert insight.low == 0.0 <= insight.predicted < insight.high
     assert with_outcome(insight, 0.0).error_ratio == pytest.approx(1.0)
-    result = to_forecast("total_events", model, prediction, bounds("total_events"))
+    result = to_forecast("total_events", model, prediction, value_bounds("total_events"))
     assert min(step.low95 for step in result.expected) == 0.0
-    assert bounds('error_ratio{endpoint="/x"}') == (0.0, 1.0)
-    assert bounds("disk_percent") == (0.0, 100.0)
+    assert value_bounds('error_ratio{endpoint="/x"}') == (0.0, 1.0)
+    assert value_bounds("disk_percent") == (0.0, 100.0)
 
 
 def test_a_single_past_outage_does_not_make_another_likely() -> None:

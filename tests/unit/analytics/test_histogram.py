@@ -9,17 +9,25 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.analytics.recording.histogram import Part, buckets_of, pack, quantile, unpack
-from raftchaos.core.measures.histogram import ACCURACY, BUCKETS, HIGHEST, LOWEST, LogHistogram, bucket_of, rank_of
+from raftchaos.analytics.recording.histogram import SparseHistogram, bucket_indices, pack, quantile, unpack
+from raftchaos.core.measures.histogram import (
+    BUCKET_COUNT,
+    MAX_VALUE,
+    MIN_VALUE,
+    RELATIVE_ERROR,
+    LogHistogram,
+    bucket_index,
+    quantile_rank,
+)
 from raftchaos.errors import DataCorrupt, UsageError
 
-VALUES = st.floats(min_value=LOWEST * 1.0001, max_value=HIGHEST)
+VALUES = st.floats(min_value=MIN_VALUE * 1.0001, max_value=MAX_VALUE)
 MANY = st.lists(VALUES, min_size=1, max_size=200)
-COUNTS = st.dictionaries(st.integers(0, BUCKETS - 1), st.integers(1, 2**40), max_size=50)
+COUNTS = st.dictionaries(st.integers(0, BUCKET_COUNT - 1), st.integers(1, 2**40), max_size=50)
 
 
 def histogram(values: np.ndarray) -> np.ndarray:
-    return np.bincount(buckets_of(values), minlength=BUCKETS)
+    return np.bincount(bucket_indices(values), minlength=BUCKET_COUNT)
 
 
 def filled(values: list[float]) -> LogHistogram:
@@ -31,8 +39,8 @@ def filled(values: list[float]) -> LogHistogram:
 
 @given(MANY, st.sampled_from([0.0, 0.01, 0.5, 0.9, 0.95, 0.99, 0.999, 1.0]))
 def test_a_quantile_is_within_one_percent_of_the_true_one(values: list[float], q: float) -> None:
-    true = sorted(values)[rank_of(q, len(values)) - 1]
-    bound = ACCURACY * true * (1 + 1e-9)
+    true = sorted(values)[quantile_rank(q, len(values)) - 1]
+    bound = RELATIVE_ERROR * true * (1 + 1e-9)
     assert abs(filled(values).quantile(q) - true) <= bound
     assert abs(quantile(histogram(np.array(values)), q) - true) <= bound
 
@@ -47,38 +55,57 @@ def test_merging_is_adding(first: list[float], second: list[float], third: list[
 
 @given(MANY)
 def test_numpy_counts_as_the_dict_does(values: list[float]) -> None:
-    assert np.abs(buckets_of(np.array(values)) - [bucket_of(value) for value in values]).max() <= 1  # a rounding apart
+    assert (
+        np.abs(bucket_indices(np.array(values)) - [bucket_index(value) for value in values]).max() <= 1
+    )  # a rounding apart
     assert histogram(np.array(values)).sum() == len(values)
 
 
 def test_what_is_out_of_range_is_counted_at_its_ends() -> None:
-    counted = filled([0.0, -1.0, LOWEST, 1e300, math.inf])
-    assert counted.counts == {0: 3, BUCKETS - 1: 2}
+    counted = filled([0.0, -1.0, MIN_VALUE, 1e300, math.inf])
+    assert counted.counts == {0: 3, BUCKET_COUNT - 1: 2}
     assert counted.quantile(0) == 0.0
-    assert counted.quantile(1) == pytest.approx(HIGHEST, rel=ACCURACY)
-    assert buckets_of(np.array([0.0, -1.0, LOWEST, 1e300, math.inf])).tolist() == [0, 0, 0, BUCKETS - 1, BUCKETS - 1]
+    assert counted.quantile(1) == pytest.approx(MAX_VALUE, rel=RELATIVE_ERROR)
+    assert bucket_indices(np.array([0.0, -1.0, MIN_VALUE, 1e300, math.inf])).tolist() == [
+        0,
+        0,
+        0,
+        BUCKET_COUNT - 1,
+        BUCKET_COUNT - 1,
+    ]
     assert math.isnan(LogHistogram().quantile(0.5))
 
 
 @given(COUNTS)
 def test_the_packed_form_holds_everything(counts: dict[int, int]) -> None:
-    assert LogHistogram.unpacked(LogHistogram(counts).packed()).counts == counts
+    assert LogHistogram.unpack(LogHistogram(counts).pack()).counts == counts
 
 
 @pytest.mark.parametrize(
     "data",
-    [None, {}, [1], [0, 1, 0, 1], [BUCKETS, 1], [-1, 1], [1, 1.0], [1, True], [1, 2**60], [1, 1] * BUCKETS + [1, 1]],
+    [
+        None,
+        {},
+        [1],
+        [0, 1, 0, 1],
+        [BUCKET_COUNT, 1],
+        [-1, 1],
+        [1, 1.0],
+        [1, True],
+        [1, 2**60],
+        [1, 1] * BUCKET_COUNT + [1, 1],
+    ],
 )
 def test_what_is_no_packed_form_is_refused(data: object) -> None:
     with pytest.raises(UsageError, match="found"):
-        LogHistogram.unpacked(data)
+        LogHistogram.unpack(data)
 
 
 @settings(max_examples=20)
 @given(st.lists(COUNTS, max_size=21))
 def test_many_histograms_are_packed_into_one_blob(many: list[dict[int, int]]) -> None:
     parts = [
-        Part(
+        SparseHistogram(
             owner,
             np.array(sorted(counts), dtype=np.int64),
             np.array([counts[b] for b in sorted(counts)], dtype=np.int64),
@@ -98,7 +125,7 @@ def test_bytes_that_are_no_blob_are_told(data: bytes) -> None:
 
 def test_a_compact_form_is_added_as_the_histogram_itself() -> None:
     one, two = LogHistogram({0: 1, 5: 2}), LogHistogram({5: 1, 900: 3})
-    one.merge_packed(two.packed())
+    one.merge_packed(two.pack())
     assert one.counts == {0: 1, 5: 3, 900: 3}
     with pytest.raises(UsageError):
-        one.merge_packed([BUCKETS, 1])
+        one.merge_packed([BUCKET_COUNT, 1])

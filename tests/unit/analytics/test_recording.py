@@ -17,12 +17,12 @@ from raftchaos import limits
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.events import ChaosEvent
-from raftchaos.analytics.recording.readings import Machine
+from raftchaos.analytics.recording.readings import HostSampler
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.errors import NotFound, RaftchaosError, UsageError
-from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_clock import FakeClock
 
 T0 = 1_700_000_000
 KEPT = {1: 3600, 60: 2880, 300: 2016, 3600: 720, 86_400: 366}
@@ -83,8 +83,8 @@ def test_one_by_one_in_batches_and_in_cells_is_the_same() -> None:
         single.record_event("request", at=at, endpoint=endpoint, status=status, latency_ms=latency)
     at, endpoint, status, latency = zip(*rows, strict=True)
     batched.record_events(at, "request", endpoint=endpoint, status=status, latency_ms=latency)
-    for cell in batched.cells(T0, T0 + 60, 1):
-        celled.record_cell(Cell.decode(cell.encode()))
+    for cell in batched.traffic_buckets(T0, T0 + 60, 1):
+        celled.record_bucket(TrafficBucket.decode(cell.encode()))
     for metric in (
         "requests",
         "errors",
@@ -107,8 +107,8 @@ def test_cells_of_two_peers_merge_exactly() -> None:
             failed = place % 7 == 0
             analytics.record_event("request", at=T0 + place, endpoint="/a", latency_ms=1.0 + place, error=failed)
     for analytics in (first, second):
-        for cell in analytics.cells(T0, T0 + 200, 60):
-            merged.record_cell(cell)
+        for cell in analytics.traffic_buckets(T0, T0 + 200, 60):
+            merged.record_bucket(cell)
     for metric in ("total_events", "errors", "latency_p99", 'latency_p50{endpoint="/a"}'):
         expected = whole.series(metric, T0, T0 + 200, 60).values
         assert np.array_equal(merged.series(metric, T0, T0 + 200, 60).values, expected), metric
@@ -120,7 +120,7 @@ def test_quiet_is_zero_and_unknown_is_a_gap() -> None:
     analytics.record_event("request", at=T0)
     analytics.record_event("request", at=T0 + 5)
     assert analytics.series("requests", T0 - 1, T0 + 7, 1).values.tolist()[1:-1] == [1, 0, 0, 0, 0, 1]
-    analytics.gap()
+    analytics.mark_gap()
     analytics.record_event("request", at=T0 + 10)
     values = analytics.series("requests", T0 - 1, T0 + 12, 1).values
     assert np.isnan(values[[0, 7, 8, 9, 10, 12]]).all()
@@ -129,11 +129,11 @@ def test_quiet_is_zero_and_unknown_is_a_gap() -> None:
 
 
 def test_steps_of_the_clock_leave_nothing_behind() -> None:
-    clock = SteppedClock(T0)
+    clock = FakeClock(T0)
     analytics = ChaosAnalytics(clock)
 
     def second_of_traffic() -> None:
-        analytics.record_cell(Cell(int(clock.now), counts={"type": {"request": (10, 1)}}))
+        analytics.record_bucket(TrafficBucket(int(clock.now), counts={"type": {"request": (10, 1)}}))
 
     for _ in range(3600):
         second_of_traffic()
@@ -177,12 +177,12 @@ def test_one_event_of_the_future_does_not_end_the_present() -> None:
 
 def test_names_are_bounded_and_idle_ones_make_room() -> None:
     analytics = ChaosAnalytics()
-    names = [f"/{number}" for number in range(limits.EVENT_ENDPOINTS + 50)]
+    names = [f"/{number}" for number in range(limits.MAX_EVENT_ENDPOINTS + 50)]
     analytics.record_events([T0] * len(names), "request", endpoint=names)
     counts = analytics.counts(T0, T0 + 1, 1)["endpoint"]
-    assert len(counts) == limits.EVENT_ENDPOINTS + 1
+    assert len(counts) == limits.MAX_EVENT_ENDPOINTS + 1
     assert counts["other"] == 50
-    later = T0 + limits.EVENT_IDLE + 60
+    later = T0 + limits.EVENT_NAME_IDLE_TIMEOUT + 60
     analytics.record_events([later] * 2, "request", endpoint=["/new", "/0"])
     analytics.record_event("request", at=later + 1, endpoint="/new")
     counts = analytics.counts(T0 - 3600, later + 3600, 3600)["endpoint"]
@@ -195,9 +195,9 @@ def test_names_are_bounded_and_idle_ones_make_room() -> None:
 def test_requests_are_known_however_many_other_types_there_are() -> None:
     analytics = ChaosAnalytics()
     for hour in range(3):
-        for number in range(limits.EVENT_TYPES + 5):
+        for number in range(limits.MAX_EVENT_TYPES + 5):
             analytics.record_event(f"type-{number}", at=T0 + 4000.0 * hour + number)
-        analytics = ChaosAnalytics.restored(analytics.snapshot())
+        analytics = ChaosAnalytics.from_snapshot(analytics.snapshot())
     assert analytics.series("requests", T0, T0 + 60).values[0] == 0.0
 
 
@@ -212,18 +212,18 @@ def test_the_busiest_endpoints_have_latencies() -> None:
         np.isfinite(analytics.series(f'latency_p50{{endpoint="/{n}"}}', T0 + 60, T0 + 120, 60).values).any()
         for n in range(30)
     ]
-    assert sum(kept) == limits.EVENT_BUSIEST - 1
+    assert sum(kept) == limits.MAX_LATENCY_ENDPOINTS - 1
 
 
 def test_the_busiest_endpoints_are_the_busiest_after_a_restart_too() -> None:
-    clock = SteppedClock(T0)
+    clock = FakeClock(T0)
     analytics = ChaosAnalytics(clock)
     for busy in (3, 2, 1):
         analytics.record_events([T0] * busy, "request", endpoint=f"/{busy}", latency_ms=5.0)
     clock.now += 30.0
-    again = ChaosAnalytics.restored(analytics.snapshot(), clock)
+    again = ChaosAnalytics.from_snapshot(analytics.snapshot(), clock)
     again.record_event("request", endpoint="/1", latency_ms=5.0)
-    assert again.busiest() == ["/3", "/2", "/1"]
+    assert again.busiest_endpoints() == ["/3", "/2", "/1"]
 
 
 def test_what_comes_late_does_not_make_others_less_busy() -> None:
@@ -232,14 +232,14 @@ def test_what_comes_late_does_not_make_others_less_busy() -> None:
     for peer in ("a", "b"):
         for minute in range(180):
             at = [T0 + 60 * minute] * 40
-            names = [f"/{peer}{number}" for number in range(limits.EVENT_BUSIEST)] * 2
+            names = [f"/{peer}{number}" for number in range(limits.MAX_LATENCY_ENDPOINTS)] * 2
             analytics.record_events(at, "request", endpoint=names, latency_ms=5.0)
-    assert {name[1] for name in analytics.busiest()} == {"a"}  # they came first, and the others are no busier
-    back = ChaosAnalytics(clock := SteppedClock(T0 + 86_400.0))
+    assert {name[1] for name in analytics.busiest_endpoints()} == {"a"}  # they came first, and the others are no busier
+    back = ChaosAnalytics(clock := FakeClock(T0 + 86_400.0))
     for step in (0.0, -40_000.0):
         clock.now += step
         back.record_events([clock.now] * 40, "request", endpoint="/ahead" if step == 0 else "/now", latency_ms=5.0)
-    assert back.busiest() == ["/ahead", "/now"]
+    assert back.busiest_endpoints() == ["/ahead", "/now"]
 
 
 def test_readings_are_means(tmp_path: Path) -> None:
@@ -252,7 +252,7 @@ def test_readings_are_means(tmp_path: Path) -> None:
     assert np.isnan(analytics.series("disk_percent", base, base + 60, 60).values).all()
     with pytest.raises(UsageError, match="cpu_percent"):
         analytics.record_reading(T0, heat=3)
-    reading = Machine(tmp_path).read()
+    reading = HostSampler(tmp_path).read()
     assert reading["open_files"] > 0
     assert 0 < reading["memory_percent"] <= 100
     analytics.record_reading(T0 + 2, **reading)
@@ -287,7 +287,7 @@ def test_bad_questions_and_bad_events_are_told() -> None:
     with pytest.raises(UsageError, match="expected"):
         analytics.record_events([T0, math.nan], "request")
     with pytest.raises(UsageError, match="expected"):
-        ChaosEvent.read({"at": T0, "type": "request", "password": "x"})
+        ChaosEvent.from_mapping({"at": T0, "type": "request", "password": "x"})
     assert analytics.counts(T0, T0 + 1, 1)["type"] == {"request": 1}
 
 
@@ -295,7 +295,7 @@ def test_bad_questions_and_bad_events_are_told() -> None:
 @given(st.binary(max_size=200))
 def test_bytes_that_are_no_cell_are_told(data: bytes) -> None:
     with pytest.raises(UsageError, match=r"found|not a valid cell"):
-        Cell.decode(data)
+        TrafficBucket.decode(data)
 
 
 def test_a_recording_survives_a_restart_and_a_damaged_file_is_set_aside(
@@ -312,8 +312,8 @@ def test_a_recording_survives_a_restart_and_a_damaged_file_is_set_aside(
         assert np.array_equal(again.series(metric, T0, T0 + 500, 60).values, expected, equal_nan=True), metric
     again.record_event("request", at=T0 + 700, endpoint="/a", latency_ms=3)
     assert np.isnan(again.series("requests", T0 + 520, T0 + 690, 1).values).all()
-    whole = (tmp_path / storage.FILE).read_bytes()
-    (tmp_path / storage.FILE).write_bytes(whole[:100] + b"x" + whole[101:])
+    whole = (tmp_path / storage.FILE_NAME).read_bytes()
+    (tmp_path / storage.FILE_NAME).write_bytes(whole[:100] + b"x" + whole[101:])
     with caplog.at_level(logging.ERROR):
         empty = storage.load(tmp_path)
     assert "set aside" in caplog.text
@@ -331,14 +331,14 @@ def test_a_snapshot_that_is_none_is_told(path: tuple[str | int, ...]) -> None:
         part = part[key]  # type: ignore[index]
     part[path[-1]] = ["damaged"]  # type: ignore[index]
     with pytest.raises(RaftchaosError, match="damaged"):
-        ChaosAnalytics.restored(data)
+        ChaosAnalytics.from_snapshot(data)
 
 
 def test_samples_and_what_was_not_sampled() -> None:
     analytics = ChaosAnalytics()
     sample = {"at": T0 + 0.5, "type": "request", "endpoint": "/a", "status": 200, "latency_ms": 3.0}
-    cell = Cell(T0, 1, {"type": {"request": (100, 0)}}, {"": LogHistogram({100: 100})}, [sample], 99)
-    analytics.record_cell(Cell.decode(cell.encode()), node="n1")
+    cell = TrafficBucket(T0, 1, {"type": {"request": (100, 0)}}, {"": LogHistogram({100: 100})}, [sample], 99)
+    analytics.record_bucket(TrafficBucket.decode(cell.encode()), node="n1")
     assert analytics.recent[-1].endpoint == "/a"
     assert analytics.dropped["unsampled"] == 99
     assert analytics.counts(T0, T0 + 1, 1)["node"] == {"n1": 100}

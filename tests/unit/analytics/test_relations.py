@@ -7,10 +7,10 @@ import pytest
 
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
-from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time, sentence
-from raftchaos.analytics.relations.measured import Requests, quantile_change
+from raftchaos.analytics.relations.impact import describe_effect, impact_by_control, impact_by_time
+from raftchaos.analytics.relations.measured import RequestSample, quantile_change
 from raftchaos.analytics.series import Series
-from raftchaos.core.measures.cells import CONTROL, SAMPLED, Cell, Group
+from raftchaos.core.measures.cells import CONTROL, SAMPLED, RequestGroup, TrafficBucket
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate
@@ -28,11 +28,11 @@ def autoregression(generator: np.random.Generator, length: int, rho: float) -> n
 
 def requests(
     generator: np.random.Generator, *, blocks: int = 60, each: int = 50, median: float = 40.0, errors: float = 0.01
-) -> Requests:
+) -> RequestSample:
     latencies = median * np.exp(generator.normal(0, 0.5, size=(blocks, each)))
     counts = np.stack([np.histogram(row, bins=np.append(EDGES, np.inf))[0] for row in latencies]).astype(float)
     wrong = generator.binomial(each, errors, size=blocks).astype(float)
-    return Requests(EDGES, counts, wrong, np.full(blocks, float(each)))
+    return RequestSample(EDGES, counts, wrong, np.full(blocks, float(each)))
 
 
 def excludes_zero(change: Estimate | None) -> bool:
@@ -111,9 +111,9 @@ def test_errors_have_one_unit_whatever_they_are_compared_with() -> None:
 
 
 def test_the_sentence_of_a_report() -> None:
-    assert sentence("requests", "", Estimate(value=5.0, low=4.0, high=6.0)) == "+5 requests (95 % 4 to 6)"
-    assert sentence("p95", "ms", Estimate(value=212.4, low=180.2, high=239.8)) == "+212 ms p95 (95 % 180 to 240)"
-    words = sentence("error_ratio", "", Estimate(value=0.179, low=None, high=None))
+    assert describe_effect("requests", "", Estimate(value=5.0, low=4.0, high=6.0)) == "+5 requests (95 % 4 to 6)"
+    assert describe_effect("p95", "ms", Estimate(value=212.4, low=180.2, high=239.8)) == "+212 ms p95 (95 % 180 to 240)"
+    words = describe_effect("error_ratio", "", Estimate(value=0.179, low=None, high=None))
     assert words.startswith("+0.179 share of errors (")
 
 
@@ -122,13 +122,13 @@ def test_the_impact_of_a_sample_is_that_against_what_it_left_out() -> None:
     generator = np.random.default_rng(8)
     begin = 1_700_000_000
     for second in range(60):
-        cell = Cell(begin + second)
+        cell = TrafficBucket(begin + second)
         for name, median in ((SAMPLED, 240.0), (CONTROL, 40.0)):
             latencies = LogHistogram()
             for value in generator.lognormal(np.log(median), 0.3, 30):
                 latencies.add(float(value))
-            cell.groups[name] = Group(31, 1, latencies)
-        engine.groups.add(cell)
+            cell.groups[name] = RequestGroup(31, 1, latencies)
+        engine.control_groups.add(cell)
     latency, errors = engine.impact(begin, begin + 60)
     assert (latency.metric, latency.method) == ("latency_p95", "controlGroup")
     assert latency.effect.low is not None
@@ -137,4 +137,4 @@ def test_the_impact_of_a_sample_is_that_against_what_it_left_out() -> None:
     assert latency.sentence.startswith("+3")
     assert " ms p95 (95 % " in latency.sentence
     assert not excludes_zero(errors.effect)
-    assert engine.groups.between(begin + 60, begin + 120) is None
+    assert engine.control_groups.between(begin + 60, begin + 120) is None

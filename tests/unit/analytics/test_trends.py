@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.series import Series
-from raftchaos.analytics.trends.changes import change_points, steady_rho
-from raftchaos.analytics.trends.dependence import dependence, whitened
+from raftchaos.analytics.trends.changes import change_points, robust_rho
+from raftchaos.analytics.trends.dependence import estimate_autocorrelation, whiten
 from raftchaos.analytics.trends.significance import least_squares, mann_kendall
-from raftchaos.analytics.trends.trend import MOST_POINTS, condensed, find_trend
+from raftchaos.analytics.trends.trend import MAX_POINTS, downsample, find_trend
 from tests.support.analytics.autoregressive_series import ar1
 
 
@@ -80,13 +80,13 @@ def test_autocorrelation_makes_no_trends() -> None:
 
 
 def test_the_bias_of_the_first_autocorrelation_is_corrected() -> None:
-    found = [dependence(ar1(60, 0.6, seed) - ar1(60, 0.6, seed).mean()).rho for seed in range(100)]
+    found = [estimate_autocorrelation(ar1(60, 0.6, seed) - ar1(60, 0.6, seed).mean()).rho for seed in range(100)]
     assert np.mean(found) == pytest.approx(0.6, abs=0.06)
 
 
 def test_whitening_bridges_gaps() -> None:
     places = np.array([0.0, 1.0, 3.0])
-    white = whitened(np.array([1.0, 1.0, 1.0]), places, 0.5)
+    white = whiten(np.array([1.0, 1.0, 1.0]), places, 0.5)
     keep = np.sqrt(1 - 0.25)
     assert white == pytest.approx([keep, 0.5, 0.75 * keep / np.sqrt(1 - 0.25**2)])
 
@@ -94,7 +94,7 @@ def test_whitening_bridges_gaps() -> None:
 def test_both_tests_agree_on_a_clear_slope_and_ranks_bear_outliers() -> None:
     places, values = np.arange(60.0), 0.2 * np.arange(60.0) + ar1(60, 0.0, 4)
     values[50] = -500.0
-    assert mann_kendall(places, values).rising > 0.999
+    assert mann_kendall(places, values).probability_rising > 0.999
     assert find_trend(minutes(values + 1_000)).test == "mannKendall"
     assert find_trend(minutes(values + 1_000)).direction == "increasing"
 
@@ -281,8 +281,8 @@ def test_gaps_do_no_harm() -> None:
 
 
 def test_a_long_series_is_put_together() -> None:
-    times, values, step = condensed(np.arange(1e5), np.arange(1e5), 1.0)
-    assert len(values) <= MOST_POINTS
+    times, values, step = downsample(np.arange(1e5), np.arange(1e5), 1.0)
+    assert len(values) <= MAX_POINTS
     assert step == 70
     assert values[0] == pytest.approx(times[0] + 34.5)
 
@@ -299,7 +299,7 @@ def test_a_step_is_found_where_it_is_and_a_slope_has_none() -> None:
 
 def test_rho_is_told_beside_a_step() -> None:
     values = ar1(3_000, 0.5, 9) + np.where(np.arange(3_000) < 1_500, 0.0, 50.0)
-    assert steady_rho(values) == pytest.approx(0.5, abs=0.1)
+    assert robust_rho(values) == pytest.approx(0.5, abs=0.1)
 
 
 def test_a_trend_is_the_same_in_any_unit() -> None:

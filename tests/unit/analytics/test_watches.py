@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.analytics.anomalies.cascade import CascadeWatch
-from raftchaos.analytics.anomalies.counts import CountWatch, lower_tail, upper_tail
-from raftchaos.analytics.anomalies.errors import BOUND, ErrorWatch, at_least
-from raftchaos.analytics.anomalies.exhaustion import ExhaustionWatch, trend_crossing
-from raftchaos.analytics.anomalies.incidents import HOLD
-from raftchaos.analytics.anomalies.latency import LatencyWatch
+from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.counts import CountDetector, lower_tail, upper_tail
+from raftchaos.analytics.anomalies.errors import MAX_ACCEPTABLE_RATE, ErrorRateDetector, binomial_upper_tail
+from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector, trend_crossing
+from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS
+from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.series import Series
 from raftchaos.model.api.analytics import AnomalyType
@@ -37,7 +37,7 @@ def test_tails_are_those_of_the_negative_binomial(count: int, mean: float, alpha
 
 
 def counted(values: list[float]) -> list[Signal]:
-    watch = CountWatch("total_events")
+    watch = CountDetector("total_events")
     found = [watch.update(60.0 * minute, value) for minute, value in enumerate(values)]
     return [one for one in found if one is not None]
 
@@ -76,10 +76,10 @@ def test_overdispersed_counts_are_usual_where_they_always_are() -> None:
     rng = np.random.default_rng(4)
     values = rng.poisson(50 * rng.gamma(5, 0.2, 3000)).astype(float).tolist()
     assert len(counted(values)) <= 2
-    watch = CountWatch("total_events")
+    watch = CountDetector("total_events")
     for minute, value in enumerate(values):
         watch.update(60.0 * minute, value)
-    assert watch.alpha(1) == pytest.approx(0.2 * 1.2, rel=0.25)
+    assert watch.dispersion(1) == pytest.approx(0.2 * 1.2, rel=0.25)
 
 
 def test_a_metric_without_events_is_silent() -> None:
@@ -89,7 +89,7 @@ def test_a_metric_without_events_is_silent() -> None:
 def test_latency_that_doubles_is_found_at_once_and_again_after_it() -> None:
     rng = np.random.default_rng(6)
     values = (100 * np.exp(rng.normal(0, 0.05, 400))).tolist()
-    watch = LatencyWatch("latency_p95")
+    watch = LatencyDetector("latency_p95")
     for at in (300, 350):
         values[at : at + 10] = [2 * value for value in values[at : at + 10]]
     found = [one for minute, value in enumerate(values) if (one := watch.update(60.0 * minute, value))]
@@ -103,7 +103,7 @@ def test_latency_that_doubles_is_found_at_once_and_again_after_it() -> None:
 
 def test_latency_that_stays_longer_becomes_usual() -> None:
     rng = np.random.default_rng(6)
-    watch = LatencyWatch("latency_p95")
+    watch = LatencyDetector("latency_p95")
     values = 100 * np.exp(rng.normal(0, 0.05, 700))
     values[300:] *= 2
     found = [minute for minute, value in enumerate(values.tolist()) if watch.update(60.0 * minute, value)]
@@ -112,14 +112,14 @@ def test_latency_that_stays_longer_becomes_usual() -> None:
 
 
 def test_minutes_without_requests_say_nothing() -> None:
-    latency, errors = LatencyWatch("latency_p95"), ErrorWatch("error_ratio")
+    latency, errors = LatencyDetector("latency_p95"), ErrorRateDetector("error_ratio")
     for minute in range(200):
         assert latency.update(60.0 * minute, math.nan) is None
         assert errors.update(60.0 * minute, 0, 0) is None
 
 
 def errors_of(shares: list[float], requests: int = 200) -> list[tuple[int, Signal]]:
-    rng, watch = np.random.default_rng(8), ErrorWatch("error_ratio")
+    rng, watch = np.random.default_rng(8), ErrorRateDetector("error_ratio")
     found = []
     for minute, share in enumerate(shares):
         signal = watch.update(60.0 * minute, float(rng.binomial(requests, share)), requests)
@@ -128,7 +128,7 @@ def errors_of(shares: list[float], requests: int = 200) -> list[tuple[int, Signa
 
 
 def test_errors_of_the_first_minutes_are_severe_though_nothing_is_usual_yet() -> None:
-    watch = ErrorWatch("error_ratio")
+    watch = ErrorRateDetector("error_ratio")
     assert watch.update(0.0, 0, 1) is None  # a person tries the service once, and then puts a fault on
     for minute in (1, 2):
         signal = watch.update(60.0 * minute, 40, 200)
@@ -142,15 +142,15 @@ def test_more_errors_than_usual_and_more_than_the_bound() -> None:
     assert 100 <= minute <= 101
     assert signal.severity == pytest.approx(0.07**0.5, abs=0.1)
     assert float(signal.evidence["probability"]) < 1e-6
-    assert errors_of([2 * BOUND])[0][0] == 0
-    assert errors_of([2 * BOUND] * 500)[-1][0] == 499  # what is always too much is never usual
+    assert errors_of([2 * MAX_ACCEPTABLE_RATE])[0][0] == 0
+    assert errors_of([2 * MAX_ACCEPTABLE_RATE] * 500)[-1][0] == 499  # what is always too much is never usual
     assert errors_of([0.0] * 100 + [0.004] * 100) == []  # unusual, but fewer than one in a hundred
 
 
 def test_errors_that_stay_above_the_bound_stay_one_incident() -> None:
     """Also of few requests, and though they have become usual."""
-    found = [minute for minute, _ in errors_of([3 * BOUND] * 500, requests=10) if minute >= 30]
-    assert 60 * max(np.diff(found)) <= HOLD
+    found = [minute for minute, _ in errors_of([3 * MAX_ACCEPTABLE_RATE] * 500, requests=10) if minute >= 30]
+    assert 60 * max(np.diff(found)) <= CLOSE_AFTER_SECONDS
 
 
 def test_errors_are_over_when_they_have_gone() -> None:
@@ -163,9 +163,9 @@ def test_errors_are_over_when_they_have_gone() -> None:
 def test_the_probability_is_that_of_the_binomial() -> None:
     from scipy import stats
 
-    assert at_least(12, 200, 0.02) == pytest.approx(stats.binom.sf(11, 200, 0.02))
-    assert at_least(0, 200, 0.02) == 1.0
-    assert at_least(5, 5, 0.5) == pytest.approx(0.5**5)
+    assert binomial_upper_tail(12, 200, 0.02) == pytest.approx(stats.binom.sf(11, 200, 0.02))
+    assert binomial_upper_tail(0, 200, 0.02) == 1.0
+    assert binomial_upper_tail(5, 5, 0.5) == pytest.approx(0.5**5)
 
 
 def test_a_trend_tells_when_the_limit_is_reached() -> None:
@@ -182,7 +182,7 @@ def test_a_trend_tells_when_the_limit_is_reached() -> None:
 
 
 def test_exhaustion_is_told_before_it_comes_and_worsens() -> None:
-    rng, watch = np.random.default_rng(10), ExhaustionWatch("memory_percent")
+    rng, watch = np.random.default_rng(10), ExhaustionDetector("memory_percent")
     values = np.concatenate([np.full(100, 50.0), np.linspace(50, 100, 101)]) + rng.normal(0, 0.3, 201)
     found = [
         (minute, one) for minute, value in enumerate(values) if (one := watch.update(60.0 * minute, min(value, 100)))
@@ -195,7 +195,7 @@ def test_exhaustion_is_told_before_it_comes_and_worsens() -> None:
 
 
 def test_a_sawtooth_and_a_resource_that_is_not_used_are_no_exhaustion() -> None:
-    sawtooth, idle = ExhaustionWatch("memory_percent"), ExhaustionWatch("open_files", 1024)
+    sawtooth, idle = ExhaustionDetector("memory_percent"), ExhaustionDetector("open_files", 1024)
     for minute in range(600):
         sawtooth_signal = sawtooth.update(60.0 * minute, 50 + minute % 60 * 0.7)
         assert sawtooth_signal is None or minute <= 60
@@ -204,7 +204,7 @@ def test_a_sawtooth_and_a_resource_that_is_not_used_are_no_exhaustion() -> None:
 
 def spread(onsets: dict[str, int], seed: int = 11, steps: int = 150) -> list[Signal]:
     """What a watch says about six services of which some go bad for 20 steps from their onset."""
-    rng, watch = np.random.default_rng(seed), CascadeWatch("error_ratio", 10.0)
+    rng, watch = np.random.default_rng(seed), CascadeDetector("error_ratio", 10.0)
     shape = 30 * (1 + 0.3 * rng.normal(size=20))
     found = []
     for step in range(steps):
@@ -230,7 +230,7 @@ def test_what_is_no_cascade(onsets: dict[str, int]) -> None:
 
 
 def test_single_failures_of_services_with_little_traffic_are_no_cascade() -> None:
-    rng, watch = np.random.default_rng(0), CascadeWatch("error_ratio")
+    rng, watch = np.random.default_rng(0), CascadeDetector("error_ratio")
     for step in range(1080):
         asked = rng.poisson(0.4, 20)
         failed = rng.binomial(asked, 0.02)
@@ -241,7 +241,7 @@ def test_single_failures_of_services_with_little_traffic_are_no_cascade() -> Non
 @pytest.mark.parametrize("every", [3, 4, 5, 8])
 def test_a_cascade_begins_with_the_first_failure_also_where_the_second_comes_late(every: int) -> None:
     """The service that fails first is asked once in so many steps, those behind it in each."""
-    watch, found = CascadeWatch("error_ratio", 10.0), []
+    watch, found = CascadeDetector("error_ratio", 10.0), []
     onsets = {"db": 400, "api": 401, "web": 402}
     for step in range(460):
         failing = {name: float(step >= onset) for name, onset in onsets.items()}
@@ -253,7 +253,7 @@ def test_a_cascade_begins_with_the_first_failure_also_where_the_second_comes_lat
 
 
 def test_services_may_come_late_and_have_gaps() -> None:
-    watch = CascadeWatch("error_ratio")
+    watch = CascadeDetector("error_ratio")
     for step in range(80):
         values = {"a": float(step % 3)} if step < 40 else {"a": math.nan, "b": float(step % 5)}
         assert watch.update(10.0 * step, values) is None

@@ -8,11 +8,11 @@ import numpy as np
 
 from raftchaos import limits
 from raftchaos.analytics.anomalies import cascade
-from raftchaos.analytics.anomalies.cascade import CascadeWatch
-from raftchaos.analytics.anomalies.counts import CountWatch
+from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
-from raftchaos.analytics.watching import Watching
-from tests.support.fakes.fake_clock import SteppedClock
+from raftchaos.analytics.watching import IncidentDetector
+from tests.support.fakes.fake_clock import FakeClock
 
 START = 1_700_000_000 // 86_400 * 86_400
 
@@ -21,9 +21,9 @@ class World:
     """A recording and its watches; fifty requests a minute."""
 
     def __init__(self) -> None:
-        self.clock = SteppedClock(START)
+        self.clock = FakeClock(START)
         self.analytics = ChaosAnalytics(self.clock)
-        self.watching = Watching(self.analytics)
+        self.watching = IncidentDetector(self.analytics)
         self._random = np.random.default_rng(1)
 
     def go_on(self, minutes: int, *, mean: float = 50.0, endpoint: str = "/cart", error: bool = False) -> list[str]:
@@ -39,7 +39,7 @@ class World:
 def test_counts_are_watched_after_a_time_of_which_nothing_is_known() -> None:
     world = World()
     assert world.go_on(90) == []
-    world.analytics.gap()
+    world.analytics.mark_gap()
     world.clock.now += 600.0
     assert world.go_on(10) == []
     assert "event_spike" in world.go_on(3, mean=500)
@@ -50,12 +50,12 @@ def test_minutes_of_which_only_a_part_was_recorded_are_not_quiet() -> None:
     world.go_on(5)
     world.clock.now += 15.0
     world.analytics.record_events(world.clock.now - np.arange(10.0), "request")
-    world.analytics.gap()
+    world.analytics.mark_gap()
     world.clock.now += 600.0 + 30.0
     world.analytics.record_events(world.clock.now + np.arange(15.0), "request")
     world.clock.now += 15.0
     world.go_on(5)
-    counts = world.watching._counts["total_events"]._counts
+    counts = world.watching._count_detectors["total_events"]._counts
     assert len(counts) >= 8
     assert min(counts) > 25, "ten and fifteen are parts of minutes"
 
@@ -72,7 +72,7 @@ def test_a_few_events_after_a_quiet_hour_and_what_the_cluster_does_are_no_spike(
 
 
 def test_a_minute_of_which_nothing_is_known_teaches_counts_nothing() -> None:
-    watch, random = CountWatch("total_events"), np.random.default_rng(2)
+    watch, random = CountDetector("total_events"), np.random.default_rng(2)
     for minute in range(100):
         watch.update(60.0 * minute, float(random.poisson(50)))
     usual = watch.expected(6000.0)
@@ -104,17 +104,17 @@ def test_names_of_any_kind_are_watched() -> None:
 
 def test_what_watches_remember_does_not_grow_with_the_names_that_come_and_go() -> None:
     world = World()
-    for number in range(limits.EVENT_BUSIEST + 5):
+    for number in range(limits.MAX_LATENCY_ENDPOINTS + 5):
         world.go_on(1, endpoint=f"/{number}")
         world.clock.now += 3600.0  # what was seen before counts half
     watches = world.watching
-    assert len(watches._errors) == len(watches._latencies) == 1 + limits.EVENT_BUSIEST
+    assert len(watches._error_detectors) == len(watches._latency_detectors) == 1 + limits.MAX_LATENCY_ENDPOINTS
 
 
 def test_services_that_are_gone_make_room_for_others_in_a_cascade() -> None:
-    random, watch = np.random.default_rng(3), CascadeWatch("error_ratio")
+    random, watch = np.random.default_rng(3), CascadeDetector("error_ratio")
     for step in range(10):
-        watch.update(10.0 * step, {f"old-{number}": random.normal() for number in range(cascade.SERVICES)})
+        watch.update(10.0 * step, {f"old-{number}": random.normal() for number in range(cascade.MAX_SERVICES)})
     shape, found = 30 * (1 + 0.3 * random.normal(size=20)), []
     for step in range(10, 310):
         values = {name: float(random.normal()) for name in ("db", "api", "web")}
@@ -133,4 +133,4 @@ def test_a_minute_waits_for_cells_that_come_late() -> None:
     world.analytics.record_events([late] * 1000, "request", latency_ms=40.0)
     world.clock.now += 4.0
     world.watching.advance()
-    assert world.watching._counts["total_events"]._counts[-1] > 1000
+    assert world.watching._count_detectors["total_events"]._counts[-1] > 1000

@@ -7,9 +7,9 @@ import aiohttp
 import pytest
 
 from raftchaos.http_client import http_session
-from tests.support.api.secured_peer import Secured, secured_peer
+from tests.support.api.secured_peer import SecuredPeer, secured_peer
 from tests.support.api_servers import served
-from tests.support.fakes.fake_peer import Served
+from tests.support.fakes.fake_peer import ServedPeers
 
 __all__ = ["served"]  # a fixture
 
@@ -25,12 +25,12 @@ def document() -> dict[str, object]:
 
 
 @pytest.fixture
-async def http(served: Served) -> AsyncIterator[aiohttp.ClientSession]:
+async def http(served: ServedPeers) -> AsyncIterator[aiohttp.ClientSession]:
     async with http_session(f"http://{served.addresses[0]}") as session:
         yield session
 
 
 @pytest.fixture
-async def secured(tmp_path: Path) -> AsyncIterator[Secured]:
+async def secured(tmp_path: Path) -> AsyncIterator[SecuredPeer]:
     async with secured_peer(tmp_path) as peer:
         yield peer

@@ -19,11 +19,11 @@ from raftchaos.errors import (
 )
 from raftchaos.model import judged
 from raftchaos.model.api.cluster import JoinBody, Quorum
-from raftchaos.model.api.tasks import BrokeIn, ReasonView
+from raftchaos.model.api.tasks import BreachPoint, ReasonView
 from raftchaos.model.runs import Survival
-from raftchaos.operator.status import Status
-from tests.support.api.plain_http import plain
-from tests.support.fakes.fake_peer import TERM, Document, Served, TaskDriver
+from raftchaos.operator.status import ResourceStatus
+from tests.support.api.plain_http import insecure_client
+from tests.support.fakes.fake_peer import TERM, Document, ServedPeers, TaskDriver
 
 # ---- reads
 
@@ -33,7 +33,7 @@ def joiner(name: str, *, observer: bool = False) -> JoinBody:
     return JoinBody(name, "e" * 32, "127.0.0.1:8001", "127.0.0.1:8000", observer=observer)
 
 
-async def test_status_says_who_leads_and_what_is_there(served: Served) -> None:
+async def test_status_says_who_leads_and_what_is_there(served: ServedPeers) -> None:
     status = await served.client.status()
     assert status.name == "node-1"
     assert (status.leader, status.term, status.role) == ("node-1", 3, "leader")
@@ -46,7 +46,7 @@ async def test_status_says_who_leads_and_what_is_there(served: Served) -> None:
 
 
 async def test_nothing_is_safe_to_start_while_faults_are_on_or_a_service_is_sick(
-    served: Served, document: Document
+    served: ServedPeers, document: Document
 ) -> None:
     assert (await served.client.status()).unsafe == ()
     task = TaskDriver(served.log, (await served.client.submit(document)).id)
@@ -67,14 +67,16 @@ async def test_nothing_is_safe_to_start_while_faults_are_on_or_a_service_is_sick
 
 
 async def test_a_peer_that_has_not_caught_up_does_not_say_that_it_is_safe_to_start(
-    served: Served, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     behind = replace(served.peers[0].status(), ready=False)
     monkeypatch.setattr(served.peers[0], "status", lambda: behind)
     assert (await served.client.status()).unsafe == ("this peer has not caught up with the cluster yet",)
 
 
-async def test_a_list_of_tasks_and_kubernetes_tell_which_steps_have_failed(served: Served, document: Document) -> None:
+async def test_a_list_of_tasks_and_kubernetes_tell_which_steps_have_failed(
+    served: ServedPeers, document: Document
+) -> None:
     steps = [{"name": name, "scenario": "latency", "continueOnFailure": True} for name in ("slow", "slower")]
     task = TaskDriver(served.log, (await served.client.submit({**document, "spec": {"steps": steps}})).id)
     task.plan("node-1")
@@ -82,10 +84,10 @@ async def test_a_list_of_tasks_and_kubernetes_tell_which_steps_have_failed(serve
     task.end("node-1", status="failed")
     (row,) = (await served.client.tasks()).tasks
     assert (row.status, row.failed_steps) == ("running", ("slow",))
-    assert Status().mirroring(row, 0.0).failed_steps == ["slow"]
+    assert ResourceStatus().with_task_state(row, 0.0).failed_steps == ["slow"]
 
 
-async def test_without_a_quorum_reads_answer_and_say_that_they_may_be_stale(served: Served) -> None:
+async def test_without_a_quorum_reads_answer_and_say_that_they_may_be_stale(served: ServedPeers) -> None:
     served.peers[0].quorum = False
     status = await served.client.status(peer=served.addresses[0])
     assert status.stale
@@ -95,18 +97,18 @@ async def test_without_a_quorum_reads_answer_and_say_that_they_may_be_stale(serv
         await served.client.status(peer=served.addresses[0], strong=True)
 
 
-async def test_a_strong_read_waits_for_what_was_committed(served: Served, document: Document) -> None:
+async def test_a_strong_read_waits_for_what_was_committed(served: ServedPeers, document: Document) -> None:
     served.peers[1].lagging = True
     task = await served.client.submit(document, task_id="t-1")
-    async with plain([served.addresses[1]]) as other:
+    async with insecure_client([served.addresses[1]]) as other:
         with pytest.raises(NotFound):
             await other.task("t-1")
         assert (await other.task("t-1", strong=True)).id == task.id
 
 
-async def test_a_client_reads_its_own_writes_at_another_peer(served: Served, document: Document) -> None:
+async def test_a_client_reads_its_own_writes_at_another_peer(served: ServedPeers, document: Document) -> None:
     served.peers[1].lagging = True
-    async with plain(served.addresses[:2]) as client:
+    async with insecure_client(served.addresses[:2]) as client:
         await client.submit(document, task_id="t-1")
         await served.stop(0)
         reading = asyncio.create_task(client.task("t-1"))
@@ -115,7 +117,7 @@ async def test_a_client_reads_its_own_writes_at_another_peer(served: Served, doc
         assert (await reading).id == "t-1"
 
 
-async def test_nodes(served: Served) -> None:
+async def test_nodes(served: ServedPeers) -> None:
     nodes = await served.client.nodes()
     assert [node.name for node in nodes] == ["node-1", "node-2", "node-3"]
     assert [node.leader for node in nodes] == [True, False, False]
@@ -124,7 +126,7 @@ async def test_nodes(served: Served) -> None:
         await served.client.node("node-9")
 
 
-async def test_drain_undrain_and_remove(served: Served) -> None:
+async def test_drain_undrain_and_remove(served: ServedPeers) -> None:
     assert (await served.client.drain("node-2")).drained is True
     assert (await served.client.undrain("node-2")).drained is False
     assert (await served.client.promote("node-2")).role == "voter"
@@ -134,7 +136,7 @@ async def test_drain_undrain_and_remove(served: Served) -> None:
         await served.client.drain("node-2")
 
 
-async def test_faults_and_metrics(served: Served) -> None:
+async def test_faults_and_metrics(served: ServedPeers) -> None:
     faults = {fault.type: fault for fault in await served.client.faults()}
     assert set(faults) >= {"latency", "http_error", "reset_peer"}
     assert "latencyMs" in faults["latency"].parameters["properties"]
@@ -144,7 +146,7 @@ async def test_faults_and_metrics(served: Served) -> None:
 # ---- tasks
 
 
-async def test_a_task_from_submit_to_its_end(served: Served, document: Document) -> None:
+async def test_a_task_from_submit_to_its_end(served: ServedPeers, document: Document) -> None:
     submitted = await served.client.submit(document)
     task = submitted.id
     assert task.startswith("slow-payments-")
@@ -170,28 +172,30 @@ async def test_a_task_from_submit_to_its_end(served: Served, document: Document)
     assert [run.effects[0]["touched"] for run in ended.steps[0].runs] == [7, 7, 7]
 
 
-async def test_the_step_that_broke_the_service_is_told_at_once_and_later(served: Served, document: Document) -> None:
+async def test_the_step_that_broke_the_service_is_told_at_once_and_later(
+    served: ServedPeers, document: Document
+) -> None:
     await served.client.submit(document, task_id="t")
     driver = TaskDriver(served.log, "t")
     driver.plan("node-1")
     driver.start("node-1")
     assert (await served.client.task("t")).broke_in is None
-    served.log.append(JudgeStep(TERM, "t", 1, 0, Survival.BROKE, broke_in=judged.BrokeIn(0, 5_000, 700)))
+    served.log.append(JudgeStep(TERM, "t", 1, 0, Survival.BROKE, broke_in=judged.BreachLocation(0, 5_000, 700)))
     running = await served.client.task("t")
-    assert running.broke_in == BrokeIn(step=0, at_ms=5_000, after_ms=700)
+    assert running.broke_in == BreachPoint(step=0, at_ms=5_000, after_ms=700)
     driver.end("node-1")
     served.log.append(FinishTask(TERM, "t", served.peers[0].state.tasks["t"].judged))
     assert (await served.client.task("t")).broke_in == running.broke_in
 
 
-async def test_the_same_submit_again_changes_nothing(served: Served, document: Document) -> None:
+async def test_the_same_submit_again_changes_nothing(served: ServedPeers, document: Document) -> None:
     first = await served.client.submit(document, task_id="t-1")
     second = await served.client.submit(document, task_id="t-1")
     assert first.submitted_ms == second.submitted_ms
     assert len((await served.client.tasks()).tasks) == 1
 
 
-async def test_a_document_that_is_wrong_is_told_with_all_its_problems(served: Served, document: Document) -> None:
+async def test_a_document_that_is_wrong_is_told_with_all_its_problems(served: ServedPeers, document: Document) -> None:
     document["spec"] = {"steps": [{"name": "slow", "scenario": "latencyy", "durationSeconds": -1}], "colour": "red"}
     with pytest.raises(InvalidDocument) as caught:
         await served.client.submit(document)
@@ -201,7 +205,7 @@ async def test_a_document_that_is_wrong_is_told_with_all_its_problems(served: Se
     assert served.peers[0].writes == 0
 
 
-async def test_a_scenario_travels_with_its_orchestration(served: Served, document: Document) -> None:
+async def test_a_scenario_travels_with_its_orchestration(served: ServedPeers, document: Document) -> None:
     scenario = {
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosScenario",
@@ -214,21 +218,21 @@ async def test_a_scenario_travels_with_its_orchestration(served: Served, documen
     assert task.id.startswith("slow-payments-")
 
 
-async def test_preview_changes_nothing(served: Served, document: Document) -> None:
+async def test_preview_changes_nothing(served: ServedPeers, document: Document) -> None:
     preview = await served.client.preview(document)
     assert preview.index == served.peers[0].applied_index
     assert served.peers[0].writes == 0
     assert (await served.client.tasks()).tasks == ()
 
 
-async def test_who_submits_a_task_does_not_approve_it(served: Served, document: Document) -> None:
+async def test_who_submits_a_task_does_not_approve_it(served: ServedPeers, document: Document) -> None:
     spec = {**document["spec"], "safety": {"requireApproval": True}}
     assert (await served.client.submit({**document, "spec": spec}, task_id="t-1")).status == "awaitingApproval"
     with pytest.raises(Refused, match="needs another person"):
         await served.client.approve("t-1")
 
 
-async def test_cancel_pause_and_resume(served: Served, document: Document) -> None:
+async def test_cancel_pause_and_resume(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     assert (await served.client.pause("t-1")).status == "paused"
     assert (await served.client.resume_task("t-1")).status == "pending"
@@ -239,7 +243,7 @@ async def test_cancel_pause_and_resume(served: Served, document: Document) -> No
         await served.client.cancel("t-2")
 
 
-async def test_pages_of_tasks(served: Served, document: Document) -> None:
+async def test_pages_of_tasks(served: ServedPeers, document: Document) -> None:
     ids = [(await served.client.submit(document, task_id=f"t-{number}")).id for number in range(7)]
     for task in ids[:3]:
         await served.client.cancel(task)
@@ -260,7 +264,7 @@ async def test_pages_of_tasks(served: Served, document: Document) -> None:
 # ---- halt, proxies, join
 
 
-async def test_halt_and_resume(served: Served, document: Document) -> None:
+async def test_halt_and_resume(served: ServedPeers, document: Document) -> None:
     answer = await served.client.halt("something burns")
     assert answer.logged is True
     assert answer.told == ("node-1", "node-2", "node-3")
@@ -275,7 +279,7 @@ async def test_halt_and_resume(served: Served, document: Document) -> None:
     assert (await served.client.status()).halted is False
 
 
-async def test_halt_works_without_a_quorum(served: Served) -> None:
+async def test_halt_works_without_a_quorum(served: ServedPeers) -> None:
     for peer in served.peers:
         peer.quorum = False
     answer = await served.client.halt("cut off")
@@ -286,7 +290,7 @@ async def test_halt_works_without_a_quorum(served: Served) -> None:
         await served.client.resume()
 
 
-async def test_proxies_belong_to_the_peer_that_is_asked(served: Served) -> None:
+async def test_proxies_belong_to_the_peer_that_is_asked(served: ServedPeers) -> None:
     client, second = served.client, served.addresses[1]
     added = await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9001")
     assert added.stats is not None
@@ -304,7 +308,7 @@ async def test_proxies_belong_to_the_peer_that_is_asked(served: Served) -> None:
     assert "/a.key" not in str(ended), "where the key is, is nobody's business"
 
 
-async def test_join(served: Served) -> None:
+async def test_join(served: ServedPeers) -> None:
     joined = await served.client.join(joiner("node-4", observer=True))
     assert joined.cluster == served.peers[0].cluster
     assert joined.members["node-4"] == "127.0.0.1:8001"

@@ -15,13 +15,13 @@ from aiohttp.http_exceptions import BadHttpMessage
 
 from raftchaos import limits
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import Door
+from raftchaos.api.callers import ListenerPolicy
 from raftchaos.api.routes import ROUTES, Role
 from raftchaos.clock import SystemClock
-from raftchaos.errors import MachineUnusable, NoQuorum, all_errors, error_of_problem
-from raftchaos.http_server.port import http_log
-from tests.support.api.plain_http import API, problem
-from tests.support.fakes.fake_peer import Served, TaskDriver
+from raftchaos.errors import HostEnvironmentError, NoQuorum, error_classes_by_code, error_from_problem
+from raftchaos.http_server.port import aiohttp_logger
+from tests.support.api.plain_http import API, assert_problem
+from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 DEEP: list[Any] = []
 for _ in range(100):
@@ -32,11 +32,11 @@ for _ in range(100):
 
 async def test_unknown_paths_and_wrong_methods_are_problems(http: aiohttp.ClientSession) -> None:
     async with http.get("/api/v1/nothing") as response:
-        await problem(response, 404, "not-found")
+        await assert_problem(response, 404, "not-found")
     async with http.get("/" + "x" * 3000) as response:
-        assert len((await problem(response, 404, "not-found"))["detail"]) < 300
+        assert len((await assert_problem(response, 404, "not-found"))["detail"]) < 300
     async with http.put(f"{API}/status") as response:
-        assert "GET" in (await problem(response, 405, "usage"))["hint"]
+        assert "GET" in (await assert_problem(response, 405, "usage"))["hint"]
         assert "GET" in response.headers["Allow"]
 
 
@@ -61,10 +61,10 @@ async def test_unknown_paths_and_wrong_methods_are_problems(http: aiohttp.Client
     ],
 )
 async def test_bodies_that_are_no_submission_are_refused(
-    http: aiohttp.ClientSession, served: Served, body: bytes
+    http: aiohttp.ClientSession, served: ServedPeers, body: bytes
 ) -> None:
     async with http.post(f"{API}/tasks", data=body, headers={"Content-Type": "application/json"}) as response:
-        await problem(response, 400, "usage")
+        await assert_problem(response, 400, "usage")
     assert served.peers[0].writes == 0
 
 
@@ -87,27 +87,29 @@ async def test_a_submission_without_an_id_gets_one(http: aiohttp.ClientSession) 
 @pytest.mark.parametrize("document", [None, 5, [], {}, {"kind": "Pod"}, {"orchestration": None}, DEEP])
 async def test_documents_that_are_none_are_refused(http: aiohttp.ClientSession, document: object) -> None:
     async with http.post(f"{API}/tasks", json={"document": document, "id": "x"}) as response:
-        assert (await problem(response, 422, "invalid-document"))["details"]["problems"]
+        assert (await assert_problem(response, 422, "invalid-document"))["details"]["problems"]
     async with http.post(f"{API}/tasks/preview", json={"document": document}) as response:
-        await problem(response, 422, "invalid-document")
+        await assert_problem(response, 422, "invalid-document")
 
 
 async def test_a_body_that_is_too_large_is_refused(http: aiohttp.ClientSession) -> None:
-    async with http.post(f"{API}/tasks", json={"document": {"x": "y" * limits.HTTP_BODY}, "id": "x"}) as response:
-        await problem(response, 413, "too-large")
+    async with http.post(
+        f"{API}/tasks", json={"document": {"x": "y" * limits.MAX_HTTP_BODY_BYTES}, "id": "x"}
+    ) as response:
+        await assert_problem(response, 413, "too-large")
 
 
 async def test_a_document_that_is_too_large_is_refused(http: aiohttp.ClientSession) -> None:
-    body = {"document": {"x": "y" * limits.DOCUMENT}, "id": "x"}
+    body = {"document": {"x": "y" * limits.MAX_DOCUMENT_BYTES}, "id": "x"}
     async with http.post(f"{API}/tasks", json=body) as response:
-        assert "262,144" in (await problem(response, 422, "invalid-document"))["detail"]
+        assert "262,144" in (await assert_problem(response, 422, "invalid-document"))["detail"]
 
 
 @pytest.mark.parametrize("path", ["halt", "tasks/x/cancel", "tasks", "proxies"])
-async def test_half_a_character_is_no_text(http: aiohttp.ClientSession, served: Served, path: str) -> None:
+async def test_half_a_character_is_no_text(http: aiohttp.ClientSession, served: ServedPeers, path: str) -> None:
     body = b'{"reason": "\\ud800", "document": {"\\udfff": 1}, "id": "x", "name": "a", "listen": "b", "upstream": "c"}'
     async with http.post(f"{API}/{path}", data=body, headers={"Content-Type": "application/json"}) as response:
-        assert "surrogate" in (await problem(response, 400, "usage"))["detail"]
+        assert "surrogate" in (await assert_problem(response, 400, "usage"))["detail"]
     assert not served.peers[0].halts_held
     async with http.post(
         f"{API}/halt", data=b'{"reason": "\\ud83d\\ude00"}', headers={"Content-Type": "application/json"}
@@ -115,9 +117,9 @@ async def test_half_a_character_is_no_text(http: aiohttp.ClientSession, served: 
         assert response.status < 300
 
 
-async def test_a_body_must_say_that_it_is_json(http: aiohttp.ClientSession, served: Served) -> None:
+async def test_a_body_must_say_that_it_is_json(http: aiohttp.ClientSession, served: ServedPeers) -> None:
     async with http.post(f"{API}/halt", data=b'{"reason": "x"}', headers={"Content-Type": "text/plain"}) as response:
-        await problem(response, 400, "usage")
+        await assert_problem(response, 400, "usage")
     assert not served.peers[0].halts_held
 
 
@@ -126,7 +128,7 @@ async def test_a_body_must_say_that_it_is_json(http: aiohttp.ClientSession, serv
 )
 async def test_queries_that_mean_nothing_are_refused(http: aiohttp.ClientSession, query: str) -> None:
     async with http.get(f"{API}/tasks?{query}") as response:
-        await problem(response, 400, "usage")
+        await assert_problem(response, 400, "usage")
 
 
 @pytest.mark.parametrize(
@@ -148,7 +150,7 @@ async def test_queries_that_mean_nothing_are_refused(http: aiohttp.ClientSession
 )
 async def test_fields_that_are_wrong_are_refused(http: aiohttp.ClientSession, path: str, body: dict[str, Any]) -> None:
     async with http.post(API + path, json=body) as response:
-        await problem(response, 400, "usage")
+        await assert_problem(response, 400, "usage")
 
 
 @pytest.mark.parametrize("route", [one for one in ROUTES if one.body], ids=lambda route: route.path)
@@ -160,19 +162,19 @@ async def test_each_field_of_each_body_is_refused_in_words(http: aiohttp.ClientS
 
 
 async def test_a_defect_is_a_problem_without_a_traceback(
-    http: aiohttp.ClientSession, served: Served, caplog: pytest.LogCaptureFixture
+    http: aiohttp.ClientSession, served: ServedPeers, caplog: pytest.LogCaptureFixture
 ) -> None:
     served.peers[0].crash = KeyError("an inner name")
     async with http.post(f"{API}/nodes/node-1/drain") as response:
-        body = await problem(response, 500, "internal")
+        body = await assert_problem(response, 500, "internal")
     assert "inner" not in json.dumps(body)
     assert "an inner name" in caplog.text
 
 
-async def test_a_write_without_a_quorum_is_503_and_definite(http: aiohttp.ClientSession, served: Served) -> None:
+async def test_a_write_without_a_quorum_is_503_and_definite(http: aiohttp.ClientSession, served: ServedPeers) -> None:
     served.peers[0].quorum = False
     async with http.post(f"{API}/nodes/node-1/drain") as response:
-        body = await problem(response, 503, NoQuorum.spec.code)
+        body = await assert_problem(response, 503, NoQuorum.spec.code)
         assert response.headers["Retry-After"] == "1"
     assert body["definite"] is True
     assert "not reachable: node-2, node-3" in body["detail"]
@@ -182,7 +184,7 @@ async def test_a_write_without_a_quorum_is_503_and_definite(http: aiohttp.Client
 # ---- probes, metrics, description
 
 
-async def test_probes(http: aiohttp.ClientSession, served: Served) -> None:
+async def test_probes(http: aiohttp.ClientSession, served: ServedPeers) -> None:
     for path in ("/healthz", "/readyz"):
         async with http.get(path) as response:
             assert response.status == 200
@@ -227,22 +229,24 @@ def test_every_route_has_a_role_and_what_changes_something_is_for_no_viewer() ->
 # ---- the port
 
 
-async def test_a_port_in_use_is_told_with_its_address(served: Served) -> None:
+async def test_a_port_in_use_is_told_with_its_address(served: ServedPeers) -> None:
     host, _, port = served.addresses[0].rpartition(":")
-    with pytest.raises(MachineUnusable, match=f"{served.addresses[0]}.*another program listens there"):
-        await ApiServer(served.peers[0], SystemClock()).start(host, int(port), Door(insecure=True))
+    with pytest.raises(HostEnvironmentError, match=f"{served.addresses[0]}.*another program listens there"):
+        await ApiServer(served.peers[0], SystemClock()).start(host, int(port), ListenerPolicy(insecure=True))
 
 
-async def test_an_address_of_another_machine_is_told(served: Served) -> None:
-    with pytest.raises(MachineUnusable, match=r"203\.0\.113\.1:1234"):
-        await ApiServer(served.peers[0], SystemClock()).start("203.0.113.1", 1234, Door(insecure=True))
-    with pytest.raises(MachineUnusable, match="no-such-host"):
-        await ApiServer(served.peers[0], SystemClock()).start("no-such-host.invalid", 1234, Door(insecure=True))
+async def test_an_address_of_another_machine_is_told(served: ServedPeers) -> None:
+    with pytest.raises(HostEnvironmentError, match=r"203\.0\.113\.1:1234"):
+        await ApiServer(served.peers[0], SystemClock()).start("203.0.113.1", 1234, ListenerPolicy(insecure=True))
+    with pytest.raises(HostEnvironmentError, match="no-such-host"):
+        await ApiServer(served.peers[0], SystemClock()).start(
+            "no-such-host.invalid", 1234, ListenerPolicy(insecure=True)
+        )
 
 
 def test_a_client_gets_every_error_as_the_peer_raised_it() -> None:
-    for error in all_errors().values():
-        assert type(error_of_problem(json.dumps(error("no").problem()).encode())) is error
+    for error in error_classes_by_code().values():
+        assert type(error_from_problem(json.dumps(error("no").problem()).encode())) is error
 
 
 # ---- what is no HTTP
@@ -258,7 +262,7 @@ def test_a_client_gets_every_error_as_the_peer_raised_it() -> None:
     ],
 )
 async def test_what_is_no_http_is_answered_and_fills_no_log(
-    served: Served, sent: bytes, caplog: pytest.LogCaptureFixture
+    served: ServedPeers, sent: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     host, port = served.addresses[0].split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
@@ -274,13 +278,13 @@ async def test_what_is_no_http_is_answered_and_fills_no_log(
 )
 async def test_a_request_that_takes_nothing_says_so(http: aiohttp.ClientSession, path: str) -> None:
     async with http.post(API + path, json={"reason": "x"}) as response:
-        assert "'reason'" in (await problem(response, 400, "usage"))["detail"]
+        assert "'reason'" in (await assert_problem(response, 400, "usage"))["detail"]
     async with http.post(API + path, json=5) as response:
-        await problem(response, 400, "usage")
+        await assert_problem(response, 400, "usage")
 
 
 async def test_an_ended_task_is_at_the_last_step_that_began(
-    served: Served, http: aiohttp.ClientSession, document: dict[str, Any]
+    served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, Any]
 ) -> None:
     step = document["spec"]["steps"][0]
     document["spec"]["steps"] = [step, {**step, "name": "never"}, {**step, "name": "nor this"}]
@@ -295,12 +299,12 @@ async def test_an_ended_task_is_at_the_last_step_that_began(
     assert (ended.status, ended.current_step, ended.step_count) == ("cancelled", 1, 3)
     for word in ("pause", "resume"):
         async with http.post(f"{API}/tasks/t-1/{word}") as response:
-            told = await problem(response, 409, "conflict")
+            told = await assert_problem(response, 409, "conflict")
         assert f"has ended (cancelled), so it cannot be {word}d" in told["detail"]
 
 
 async def test_an_ended_task_of_very_many_steps_claims_no_number_of_them(
-    served: Served, document: dict[str, Any]
+    served: ServedPeers, document: dict[str, Any]
 ) -> None:
     step = document["spec"]["steps"][0]
     document["spec"]["steps"] = [{**step, "name": f"the step with the number {n}"} for n in range(200)]
@@ -314,6 +318,6 @@ async def test_an_ended_task_of_very_many_steps_claims_no_number_of_them(
 
 def test_a_token_in_what_is_no_http_does_not_come_into_the_log(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG):
-        http_log().error("", exc_info=BadHttpMessage("Missing expected CR: b'Authorization: Bearer SECRET\\n'"))
+        aiohttp_logger().error("", exc_info=BadHttpMessage("Missing expected CR: b'Authorization: Bearer SECRET\\n'"))
     assert "BadHttpMessage" in caplog.text
     assert "SECRET" not in caplog.text

@@ -12,15 +12,15 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.model.event_stream import Decoder, Message
+from raftchaos.model.event_stream import Decoder, ServerSentEvent
 from raftchaos.model.events import Event, EventType
-from tests.support.api.plain_http import API, problem
-from tests.support.fakes.fake_peer import Served, TaskDriver
+from tests.support.api.plain_http import API, assert_problem
+from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.waiting import until
 
 
-async def messages(response: aiohttp.ClientResponse, count: int) -> list[Message]:
-    decoder, found = Decoder(), list[Message]()
+async def messages(response: aiohttp.ClientResponse, count: int) -> list[ServerSentEvent]:
+    decoder, found = Decoder(), list[ServerSentEvent]()
     async with asyncio.timeout(10):
         async for piece in response.content.iter_any():
             found += decoder.feed(piece)
@@ -30,7 +30,7 @@ async def messages(response: aiohttp.ClientResponse, count: int) -> list[Message
 
 
 async def test_a_stream_goes_on_after_its_last_id(
-    http: aiohttp.ClientSession, served: Served, document: dict[str, Any]
+    http: aiohttp.ClientSession, served: ServedPeers, document: dict[str, Any]
 ) -> None:
     async with http.get(f"{API}/events", params={"after": "0-0"}) as response:
         assert response.content_type == "text/event-stream"
@@ -39,11 +39,11 @@ async def test_a_stream_goes_on_after_its_last_id(
         assert (await messages(response, 1))[0] == first[2]
     assert json.loads(first[2].data)["id"] == first[2].id
     async with http.get(f"{API}/events", headers={"Last-Event-ID": "nonsense"}) as response:
-        await problem(response, 400, "usage")
+        await assert_problem(response, 400, "usage")
 
 
 async def test_a_stream_of_one_task_holds_no_other(
-    http: aiohttp.ClientSession, served: Served, document: dict[str, Any]
+    http: aiohttp.ClientSession, served: ServedPeers, document: dict[str, Any]
 ) -> None:
     for task in ("t-1", "t-2"):
         await served.client.submit(document, task_id=task)
@@ -54,12 +54,12 @@ async def test_a_stream_of_one_task_holds_no_other(
 
 
 async def test_the_number_of_streams_is_bounded(
-    served: Served, http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "EVENT_STREAMS", 2)
+    monkeypatch.setattr(limits, "MAX_EVENT_STREAMS", 2)
     first, second = await http.get(f"{API}/events"), await http.get(f"{API}/events")
     async with http.get(f"{API}/events") as response:
-        await problem(response, 503, "busy")
+        await assert_problem(response, 503, "busy")
     first.close()
     second.close()
 
@@ -73,34 +73,34 @@ async def test_the_number_of_streams_is_bounded(
 
 
 async def test_a_silent_stream_has_heartbeats(http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "EVENT_HEARTBEAT", 0.05)
-    monkeypatch.setattr("raftchaos.api.streams.LOOK_AROUND", 0.05)
+    monkeypatch.setattr(limits, "SSE_HEARTBEAT_INTERVAL", 0.05)
+    monkeypatch.setattr("raftchaos.api.streams.IDLE_CHECK_INTERVAL_SECONDS", 0.05)
     async with http.get(f"{API}/events") as response, asyncio.timeout(10):
         data = b""
         while data.count(b": still here") < 3:
             data += await response.content.readany()
 
 
-async def test_a_reader_that_takes_nothing_is_cut_off(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "EVENT_STREAM_WRITE", 0.2)
+async def test_a_reader_that_takes_nothing_is_cut_off(served: ServedPeers, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SSE_WRITE_TIMEOUT", 0.2)
     host, _, port = served.addresses[0].rpartition(":")
     with socket.create_connection((host, int(port))) as reader:
         reader.sendall(f"GET {API}/events HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         context = served.servers[0]._context
-        await until(lambda: context.streams)
+        await until(lambda: context.stream_slots)
         places = itertools.count(served.peers[0].applied_index + 1)
 
         def flooded() -> bool:
             event = Event(next(places), 0, EventType.HALTED, 0, data={"reason": "x" * 100_000})
             served.peers[0].machine.events.add([event])
-            return not context.streams
+            return not context.stream_slots
 
         await until(flooded, 60)
 
 
-async def test_stopping_ends_the_streams_at_once(served: Served, http: aiohttp.ClientSession) -> None:
+async def test_stopping_ends_the_streams_at_once(served: ServedPeers, http: aiohttp.ClientSession) -> None:
     async with http.get(f"{API}/events") as response:
-        await until(lambda: served.servers[0]._context.streams)
+        await until(lambda: served.servers[0]._context.stream_slots)
         await served.servers[0].stop()
         async with asyncio.timeout(5):
             await response.content.read()

@@ -9,10 +9,10 @@ from raftchaos.api.routes import ROUTES
 from raftchaos.core import commands
 from raftchaos.errors import UsageError
 from raftchaos.model.roles import Role
-from tests.support.fakes.fake_peer import Served
+from tests.support.fakes.fake_peer import ServedPeers
 
 
-async def test_pages(served: Served) -> None:
+async def test_pages(served: ServedPeers) -> None:
     served.log.append(commands.DrainNode("node-2", True))  # by a peer itself: no line
     for change in (served.client.drain, served.client.undrain) * 2:
         await change("node-1")

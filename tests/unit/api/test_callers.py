@@ -17,36 +17,36 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.api import ApiServer, callers
-from raftchaos.api.callers import Door
+from raftchaos.api.callers import ListenerPolicy
 from raftchaos.api.routes import ROUTES
 from raftchaos.client import Client, Credentials
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
 from raftchaos.errors import Forbidden, Refused, TooManyFailures, Unauthenticated, Unreachable, UsageError
 from raftchaos.http_client import http_session
-from raftchaos.http_server.shares import Times
-from raftchaos.identity.certificates import Authority
+from raftchaos.http_server.shares import CpuBudget
+from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import client_context
 from raftchaos.identity.tokens import new_api_token, new_join_token
-from raftchaos.model.roles import GIVEN, Role
-from tests.support.api.secured_peer import Secured, bearer
+from raftchaos.model.roles import ASSIGNABLE_ROLES, Role
+from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.fakes.fake_peer import DIRECTORY
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
 API = "/api/v1"
 
 
-async def test_all_who_only_read_share_the_time(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    shared, fair = [], Times.fair
-    monkeypatch.setattr(Times, "fair", lambda times, who, answer: shared.append(who) or fair(times, who, answer))
+async def test_all_who_only_read_share_the_time(secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch) -> None:
+    shared, fair = [], CpuBudget.run
+    monkeypatch.setattr(CpuBudget, "run", lambda times, who, answer: shared.append(who) or fair(times, who, answer))
     server = ApiServer(secured.peer, SystemClock())
-    address = await server.start("127.0.0.1", 0, Door(metrics_allow=("127.0.0.0/8",)))
+    address = await server.start("127.0.0.1", 0, ListenerPolicy(metrics_allow=("127.0.0.0/8",)))
     async with http_session(f"http://{address}") as session:
         for path in ("/healthz", "/metrics", "/"):
             assert (await session.get(path)).status == 200
         for role in ("viewer", "operator"):
-            assert (await session.get("/metrics", headers=bearer(secured.token(role)))).status == 200
+            assert (await session.get("/metrics", headers=bearer_header(secured.token(role)))).status == 200
     await server.stop()
     peer = peer_files(secured.folder / "peer", secured.authority, "node-2", directory=DIRECTORY)[1]
     for method, path in (("GET", "proxies"), ("POST", "halt")):
@@ -57,7 +57,7 @@ async def test_all_who_only_read_share_the_time(secured: Secured, monkeypatch: p
 
 
 async def test_no_node_looks_at_its_machine_for_a_viewer(
-    secured: Secured, document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+    secured: SecuredPeer, document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks: list[str] = []
     for name in ("with_pods", "check"):
@@ -65,7 +65,7 @@ async def test_no_node_looks_at_its_machine_for_a_viewer(
         monkeypatch.setattr(secured.peer, name, lambda *told, name=name, real=real: looks.append(name) or real(*told))
     pods = {**document, "spec": {**document["spec"], "targetPods": {"namespace": "shop", "selector": {"app": "web"}}}}
     said = []
-    for caller in (bearer(secured.token("viewer")), bearer(secured.token("operator"))):
+    for caller in (bearer_header(secured.token("viewer")), bearer_header(secured.token("operator"))):
         for one in (document, pods):
             status, answer = await secured.ask("POST", f"{API}/tasks/preview", headers=caller, json={"document": one})
             said.append((status, answer["accepted"], answer.get("asked", False), len(looks)))
@@ -79,14 +79,14 @@ def path_of(path: str) -> str:
 # ---- the table
 
 
-async def test_every_handler_stands_in_the_table_and_behind_the_guard(secured: Secured) -> None:
-    for port in secured.server._ports:
+async def test_every_handler_stands_in_the_table_and_behind_the_guard(secured: SecuredPeer) -> None:
+    for port in secured.server._listeners:
         served = {(route.method, route.resource.canonical) for route in port.router.routes() if route.resource}
         assert served == {(route.method, route.path) for route in ROUTES}
 
 
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: f"{route.method} {route.path}")
-async def test_each_route_answers_its_role_and_those_above_it_only(secured: Secured, route: Any) -> None:
+async def test_each_route_answers_its_role_and_those_above_it_only(secured: SecuredPeer, route: Any) -> None:
     path = path_of(route.path)
     if path.endswith("/events"):
         path += "?after=nonsense"  # refused at once: the stream would not end
@@ -99,8 +99,8 @@ async def test_each_route_answers_its_role_and_those_above_it_only(secured: Secu
         assert status != 403
     else:
         assert (status, told["code"]) == (401, "unauthenticated")
-    for role in GIVEN:
-        status, told = await secured.ask(route.method, path, headers=bearer(secured.token(role)))
+    for role in ASSIGNABLE_ROLES:
+        status, told = await secured.ask(route.method, path, headers=bearer_header(secured.token(role)))
         if route.role.allows(Role.VIEWER) and not role.allows(route.role):
             assert (status, told["code"]) == (403, "forbidden")
             assert str(route.role) in told["detail"]
@@ -108,13 +108,13 @@ async def test_each_route_answers_its_role_and_those_above_it_only(secured: Secu
             assert status not in (401, 403)
 
 
-async def test_a_stranger_says_little(secured: Secured) -> None:
-    body = {"token": "x" * limits.HTTP_BODY_STRANGER}
+async def test_a_stranger_says_little(secured: SecuredPeer) -> None:
+    body = {"token": "x" * limits.MAX_ANONYMOUS_BODY_BYTES}
     assert (await secured.ask("POST", f"{API}/join", json=body))[0] == 413
 
 
-async def test_what_is_not_in_the_table_answers_nobody(secured: Secured) -> None:
-    admin = bearer(secured.token("admin"))
+async def test_what_is_not_in_the_table_answers_nobody(secured: SecuredPeer) -> None:
+    admin = bearer_header(secured.token("admin"))
     for path in ("/api", f"{API}/nothing", "/console", "/console/", f"{API}/status/"):
         assert (await secured.ask("GET", path, headers=admin))[0] == 404
     assert (await secured.ask("HEAD", f"{API}/status"))[0] == 405
@@ -124,30 +124,30 @@ async def test_what_is_not_in_the_table_answers_nobody(secured: Secured) -> None
 
 
 @pytest.mark.parametrize("header", ["", "Bearer", "Basic abc", "Bearer x", "Bearer rct_0000000000000000_" + "A" * 43])
-async def test_what_is_no_token_opens_nothing(secured: Secured, header: str) -> None:
+async def test_what_is_no_token_opens_nothing(secured: SecuredPeer, header: str) -> None:
     assert (await secured.ask("GET", f"{API}/status", headers={"Authorization": header}))[0] == 401
 
 
-async def test_a_token_of_another_secret_is_refused(secured: Secured) -> None:
+async def test_a_token_of_another_secret_is_refused(secured: SecuredPeer) -> None:
     good, other = secured.token("admin"), secured.token("viewer")
     mixed = "_".join([*good.split("_")[:2], other.split("_", 2)[2]])
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer(mixed)))[0] == 401
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(mixed)))[0] == 401
 
 
-async def test_a_token_is_good_until_it_is_revoked_or_ends(secured: Secured) -> None:
+async def test_a_token_is_good_until_it_is_revoked_or_ends(secured: SecuredPeer) -> None:
     token = secured.token("viewer")
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer(token)))[0] == 200
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(token)))[0] == 200
     secured.peer.write(commands.RevokeToken("viewer"))
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer(token)))[0] == 401
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(token)))[0] == 401
     secured.peer._log.now_ms -= 60_000
     ended = secured.token("viewer", seconds=30)
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer(ended)))[0] == 401
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(ended)))[0] == 401
 
 
-async def test_whoever_names_a_token_by_its_whole_text_does_not_give_it_away(secured: Secured) -> None:
+async def test_whoever_names_a_token_by_its_whole_text_does_not_give_it_away(secured: SecuredPeer) -> None:
     admin, one, two = secured.token("admin"), secured.token("viewer", name="one"), secured.token("viewer", name="two")
     join = new_join_token(secured.authority.fingerprint)
-    secured.peer.write(commands.CreateJoinToken(join.id, join.public, 60, False))
+    secured.peer.write(commands.CreateJoinToken(join.id, join.public_key, 60, False))
     credentials = Credentials.of(f"{admin}@{secured.authority.fingerprint}")
     async with Client([secured.address], credentials=credentials) as client:
         for text in (one, f"{two}@{secured.authority.fingerprint}", join.text):
@@ -158,20 +158,20 @@ async def test_whoever_names_a_token_by_its_whole_text_does_not_give_it_away(sec
     access = secured.peer.state.access
     assert [token.name for token in access.tokens.values()] == ["admin"]
     assert not access.joins
-    status, told = await secured.ask("DELETE", f"{API}/tokens/{one}x", headers=bearer(admin))
+    status, told = await secured.ask("DELETE", f"{API}/tokens/{one}x", headers=bearer_header(admin))
     assert status == 400
     assert one not in str(told)
 
 
 async def test_guessing_is_counted_and_a_good_token_is_served_meanwhile(
-    secured: Secured, caplog: pytest.LogCaptureFixture
+    secured: SecuredPeer, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG)
     token = secured.token("viewer")
-    found = [(await secured.ask("GET", f"{API}/status", headers=bearer("rct_guess")))[0] for _ in range(25)]
+    found = [(await secured.ask("GET", f"{API}/status", headers=bearer_header("rct_guess")))[0] for _ in range(25)]
     assert found[0] == 401
     assert found[-1] == 429
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer(token)))[0] == 200
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(token)))[0] == 200
     assert token not in caplog.text
     assert "rct_guess" not in caplog.text
 
@@ -185,7 +185,7 @@ def test_a_token_that_was_damaged_on_its_way_is_refused_and_not_shown(place: int
     assert token[-20:] not in str(caught.value)
 
 
-async def test_the_client_shows_its_token_to_its_cluster_only(secured: Secured, tmp_path: Path) -> None:
+async def test_the_client_shows_its_token_to_its_cluster_only(secured: SecuredPeer, tmp_path: Path) -> None:
     token = secured.token("viewer")
     credentials = Credentials.of(f"{token}@{secured.authority.fingerprint}")
     assert token not in repr(credentials)
@@ -207,7 +207,7 @@ async def test_the_client_shows_its_token_to_its_cluster_only(secured: Secured, 
 # ---- certificates
 
 
-async def test_a_certificate_says_who_calls(secured: Secured) -> None:
+async def test_a_certificate_says_who_calls(secured: SecuredPeer) -> None:
     kept = secured.token("operator", name="ci").split("_")[1]
     chain = peer_files(secured.folder / "ci", secured.authority, "ci", kind="operator", token=kept)[1]
     assert (await secured.ask("POST", f"{API}/halt", json={"reason": "x"}, chain=chain))[0] == 200
@@ -216,7 +216,7 @@ async def test_a_certificate_says_who_calls(secured: Secured) -> None:
     assert (await secured.ask("GET", f"{API}/tokens", chain=peer))[0] == 200
 
 
-async def test_a_revoked_certificate_stays_so_when_there_is_a_token_of_its_name_again(secured: Secured) -> None:
+async def test_a_revoked_certificate_stays_so_when_there_is_a_token_of_its_name_again(secured: SecuredPeer) -> None:
     kept = secured.token("operator", name="ci").split("_")[1]
     chain = peer_files(secured.folder / "ci", secured.authority, "ci", kind="operator", token=kept)[1]
     secured.peer.write(commands.RevokeToken("ci"))
@@ -225,8 +225,8 @@ async def test_a_revoked_certificate_stays_so_when_there_is_a_token_of_its_name_
     assert (await secured.ask("GET", f"{API}/status", chain=chain))[0] == 401
 
 
-async def test_an_event_stream_ends_with_its_token(secured: Secured) -> None:
-    headers = bearer(secured.token("viewer"))
+async def test_an_event_stream_ends_with_its_token(secured: SecuredPeer) -> None:
+    headers = bearer_header(secured.token("viewer"))
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities))
     async with (
         http_session(connector=connector) as session,
@@ -240,14 +240,14 @@ async def test_an_event_stream_ends_with_its_token(secured: Secured) -> None:
 
 
 async def test_of_too_many_connections_one_that_has_not_said_who_calls_is_closed(
-    secured: Secured, monkeypatch: pytest.MonkeyPatch
+    secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS", 3)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 3)
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities))
     url = f"https://{secured.address}{API}/events"
     async with (
         http_session(connector=connector) as session,
-        session.get(url, headers=bearer(secured.token("viewer"))) as response,
+        session.get(url, headers=bearer_header(secured.token("viewer"))) as response,
     ):
         host, _, port = secured.address.rpartition(":")
         strangers = [
@@ -267,8 +267,10 @@ async def test_of_too_many_connections_one_that_has_not_said_who_calls_is_closed
             writer.close()
 
 
-async def test_a_body_that_does_not_come_is_not_waited_for(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "HTTP_BODY_TIME", 0.1)
+async def test_a_body_that_does_not_come_is_not_waited_for(
+    secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "HTTP_BODY_TIMEOUT", 0.1)
     host, _, port = secured.address.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port), ssl=client_context(secured.authorities))
     head = f"Host: {secured.address}\r\nAuthorization: Bearer {secured.token('admin')}\r\nContent-Length: 9"
@@ -278,21 +280,21 @@ async def test_a_body_that_does_not_come_is_not_waited_for(secured: Secured, mon
     writer.close()
 
 
-async def test_a_removed_peers_certificate_and_one_of_another_directory_are_refused(secured: Secured) -> None:
+async def test_a_removed_peers_certificate_and_one_of_another_directory_are_refused(secured: SecuredPeer) -> None:
     stolen = peer_files(secured.folder / "stolen", secured.authority, "node-2", directory="another")[1]
     assert (await secured.ask("GET", f"{API}/status", chain=stolen))[0] == 401
     peer = peer_files(secured.folder / "peer", secured.authority, "node-2", directory=DIRECTORY)[1]
     secured.peer.write(commands.RemoveNode("node-2"))
     assert (await secured.ask("GET", f"{API}/status", chain=peer))[0] == 401
-    foreign = peer_files(secured.folder / "foreign", Authority.create("d" * 32), "ci", kind="admin", cluster="d" * 32)[
-        1
-    ]
+    foreign = peer_files(
+        secured.folder / "foreign", CertificateAuthority.create("d" * 32), "ci", kind="admin", cluster="d" * 32
+    )[1]
     with pytest.raises((aiohttp.ClientError, OSError)):
         await secured.ask("GET", f"{API}/status", chain=foreign)
 
 
 async def test_a_peer_may_have_a_certificate_of_its_owners_ca(
-    secured: Secured, monkeypatch: pytest.MonkeyPatch
+    secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chain = peer_files(secured.folder / "peer", secured.authority, "x")[1]
     for names, status in ((("localhost", "node-2"), 200), (("localhost", "node-9"), 401)):
@@ -303,7 +305,7 @@ async def test_a_peer_may_have_a_certificate_of_its_owners_ca(
 # ---- the local user
 
 
-async def test_the_user_of_the_peer_needs_nothing_on_its_machine(secured: Secured) -> None:
+async def test_the_user_of_the_peer_needs_nothing_on_its_machine(secured: SecuredPeer) -> None:
     assert stat.S_IMODE(secured.socket.stat().st_mode) == 0o600
     connector = aiohttp.UnixConnector(path=str(secured.socket))
     async with http_session("http://127.0.0.1:1", connector=connector) as session:
@@ -319,28 +321,28 @@ async def test_the_user_of_the_peer_needs_nothing_on_its_machine(secured: Secure
 
 
 @pytest.mark.parametrize("host", ["evil.example", "evil.example:80", "", "127.0.0.1.evil.example", "[x"])
-async def test_a_name_that_is_not_the_peers_is_refused(secured: Secured, host: str) -> None:
-    headers = {**bearer(secured.token("admin")), "Host": host}
+async def test_a_name_that_is_not_the_peers_is_refused(secured: SecuredPeer, host: str) -> None:
+    headers = {**bearer_header(secured.token("admin")), "Host": host}
     assert (await secured.ask("GET", f"{API}/status", headers=headers))[0] in (400, 403)
 
 
 @pytest.mark.parametrize("host", ["peer.example", "peer.example:7480", "PEER.example", "10.1.2.3", "[::1]:7480"])
-async def test_its_own_names_and_any_address_are_fine(secured: Secured, host: str) -> None:
-    headers = {**bearer(secured.token("admin")), "Host": host}
+async def test_its_own_names_and_any_address_are_fine(secured: SecuredPeer, host: str) -> None:
+    headers = {**bearer_header(secured.token("admin")), "Host": host}
     assert (await secured.ask("GET", f"{API}/status", headers=headers))[0] == 200
 
 
-async def test_a_page_of_another_site_is_refused(secured: Secured) -> None:
-    headers = bearer(secured.token("admin"))
+async def test_a_page_of_another_site_is_refused(secured: SecuredPeer) -> None:
+    headers = bearer_header(secured.token("admin"))
     for origin in ("https://evil.example", "null", "http://127.0.0.1:1", "http://[x"):
         assert (await secured.ask("GET", f"{API}/status", headers={**headers, "Origin": origin}))[0] == 403
     same = {**headers, "Origin": f"https://{secured.address}"}
     assert (await secured.ask("GET", f"{API}/status", headers=same))[0] == 200
 
 
-async def test_who_asks_over_the_socket_does_not_turn_to_whoever_has_the_port(secured: Secured) -> None:
+async def test_who_asks_over_the_socket_does_not_turn_to_whoever_has_the_port(secured: SecuredPeer) -> None:
     server = ApiServer(secured.peer, SystemClock())
-    address = await server.start("127.0.0.1", 0, Door(insecure=True))
+    address = await server.start("127.0.0.1", 0, ListenerPolicy(insecure=True))
     async with Client([address], credentials=Credentials(socket=secured.socket)) as client:
         assert (await client.status()).cluster == CLUSTER
     gone = Credentials(socket=secured.folder / "gone.sock")
@@ -353,11 +355,11 @@ async def test_who_asks_over_the_socket_does_not_turn_to_whoever_has_the_port(se
 # ---- metrics
 
 
-async def test_metrics_are_for_viewers_and_for_allowed_networks(secured: Secured) -> None:
+async def test_metrics_are_for_viewers_and_for_allowed_networks(secured: SecuredPeer) -> None:
     assert (await secured.ask("GET", "/metrics"))[0] == 401
-    assert (await secured.ask("GET", "/metrics", headers=bearer(secured.token("viewer"))))[0] == 200
+    assert (await secured.ask("GET", "/metrics", headers=bearer_header(secured.token("viewer"))))[0] == 200
     server = ApiServer(secured.peer, SystemClock())
-    address = await server.start("127.0.0.1", 0, Door(metrics_allow=("127.0.0.0/8",)))
+    address = await server.start("127.0.0.1", 0, ListenerPolicy(metrics_allow=("127.0.0.0/8",)))
     async with http_session() as session, session.get(f"http://{address}/metrics") as response:
         assert response.status == 200
     await server.stop()
@@ -366,9 +368,9 @@ async def test_metrics_are_for_viewers_and_for_allowed_networks(secured: Secured
 # ---- joining
 
 
-async def test_a_join_proves_its_token_to_this_server(secured: Secured) -> None:
+async def test_a_join_proves_its_token_to_this_server(secured: SecuredPeer) -> None:
     token = new_join_token(secured.authority.fingerprint)
-    secured.peer.write(commands.CreateJoinToken(token.id, token.public, 60, False))
+    secured.peer.write(commands.CreateJoinToken(token.id, token.public_key, 60, False))
     body = {"name": "node-9", "directory": "d" * 32, "raftAddress": "127.0.0.1:1", "apiAddress": "127.0.0.1:2"}
 
     async def join(proof: bytes, **changes: str) -> int:
@@ -376,19 +378,19 @@ async def test_a_join_proves_its_token_to_this_server(secured: Secured) -> None:
         return (await secured.ask("POST", f"{API}/join", json=sent))[0]
 
     server = secured.peer.access.certificate
-    assert await join(token.prove(b"a man in the middle", body)) == 401
-    assert await join(token.prove(server, body), name="node-8") == 401
-    assert await join(new_join_token("a" * 64).prove(server, body)) == 401
+    assert await join(token.sign_request(b"a man in the middle", body)) == 401
+    assert await join(token.sign_request(server, body), name="node-8") == 401
+    assert await join(new_join_token("a" * 64).sign_request(server, body)) == 401
     assert (await secured.ask("POST", f"{API}/join", json=body))[0] == 401
-    viewer = bearer(secured.token("viewer"))
+    viewer = bearer_header(secured.token("viewer"))
     assert (await secured.ask("POST", f"{API}/join", json=body, headers=viewer))[0] == 403
-    assert await join(token.prove(server, body)) == 200
+    assert await join(token.sign_request(server, body)) == 200
     found = [await join(b"a guess") for _ in range(30)]
     assert (found[0], found[-1]) == (401, 429)
-    assert await join(token.prove(server, body)) == 200
+    assert await join(token.sign_request(server, body)) == 200
 
 
 def test_errors_of_callers_have_their_statuses() -> None:
     found = {error.spec.http_status for error in (Unauthenticated, Forbidden, TooManyFailures)}
     assert found == {401, 403, 429}
-    assert limits.CALLER_TEXT > 253  # a host name
+    assert limits.MAX_CALLER_LENGTH > 253  # a host name

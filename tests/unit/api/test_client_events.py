@@ -13,12 +13,12 @@ from raftchaos.core.commands import DrainNode
 from raftchaos.errors import (
     Unreachable,
 )
-from tests.support.api.plain_http import plain
-from tests.support.fakes.fake_peer import Document, Served, TaskDriver
+from tests.support.api.plain_http import insecure_client
+from tests.support.fakes.fake_peer import Document, ServedPeers, TaskDriver
 from tests.support.waiting import until
 
 
-async def test_watch_tells_everything_until_the_task_ends(served: Served, document: Document) -> None:
+async def test_watch_tells_everything_until_the_task_ends(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     seen: list[Document] = []
 
@@ -41,7 +41,7 @@ async def test_watch_tells_everything_until_the_task_ends(served: Served, docume
     assert statuses == ["planned", "granted", "active", "succeeded"]
 
 
-async def test_watch_goes_on_at_another_peer_without_loss_or_repeat(served: Served, document: Document) -> None:
+async def test_watch_goes_on_at_another_peer_without_loss_or_repeat(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     driver = TaskDriver(served.log, "t-1")
     driver.plan("node-1", "node-2", "node-3")
@@ -71,26 +71,26 @@ async def test_watch_goes_on_at_another_peer_without_loss_or_repeat(served: Serv
 
 
 async def test_a_stream_passes_over_dead_and_frozen_peers(
-    served: Served, document: Document, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, document: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also with more of them than there is patience for: whoever has not been tried may answer."""
-    monkeypatch.setattr(transport, "ATTEMPT", 0.2)
+    monkeypatch.setattr(transport, "ATTEMPT_TIMEOUT_SECONDS", 0.2)
     await served.client.submit(document, task_id="t-1")
     with socket.create_server(("127.0.0.1", 0)) as frozen, socket.create_server(("127.0.0.1", 0)) as gone:
         dead = [f"127.0.0.1:{one.getsockname()[1]}" for one in (gone, frozen)]
         gone.close()
         async with (
-            plain([*dead, served.addresses[0]], timeout=0.1) as client,
+            insecure_client([*dead, served.addresses[0]], timeout=0.1) as client,
             aclosing(client.events(task="t-1", after="0")) as events,
         ):
             assert (await asyncio.wait_for(anext(events), 10))["type"] == "taskSubmitted"
-        async with plain(dead, timeout=0.1) as client, aclosing(client.events()) as events:
+        async with insecure_client(dead, timeout=0.1) as client, aclosing(client.events()) as events:
             with pytest.raises(Unreachable) as caught:
                 await asyncio.wait_for(anext(events), 10)
     assert all(address in str(caught.value) for address in dead)
 
 
-async def test_wait_returns_the_end_and_tells_every_change(served: Served, document: Document) -> None:
+async def test_wait_returns_the_end_and_tells_every_change(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     updates: list[str] = []
     waiting = asyncio.create_task(served.client.wait("t-1", on_update=lambda view: updates.append(view.status)))
@@ -103,13 +103,13 @@ async def test_wait_returns_the_end_and_tells_every_change(served: Served, docum
     assert (await served.client.wait("t-1")).status == "cancelled"
 
 
-async def test_wait_ends_with_its_time(served: Served, document: Document) -> None:
+async def test_wait_ends_with_its_time(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     with pytest.raises(TimeoutError):
         await served.client.wait("t-1", timeout=0.2)
 
 
-async def test_a_gap_is_told_and_the_end_is_found_all_the_same(served: Served, document: Document) -> None:
+async def test_a_gap_is_told_and_the_end_is_found_all_the_same(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     waiting = asyncio.create_task(served.client.wait("t-1"))
     await asyncio.sleep(0.1)
@@ -123,7 +123,7 @@ async def test_a_gap_is_told_and_the_end_is_found_all_the_same(served: Served, d
     assert (await asyncio.wait_for(waiting, 10)).status == "cancelled"
 
 
-async def test_watching_a_task_that_has_ended_ends_at_once(served: Served, document: Document) -> None:
+async def test_watching_a_task_that_has_ended_ends_at_once(served: ServedPeers, document: Document) -> None:
     await served.client.submit(document, task_id="t-1")
     await served.client.cancel("t-1")
     TaskDriver(served.log, "t-1").finish()
@@ -134,8 +134,8 @@ async def test_watching_a_task_that_has_ended_ends_at_once(served: Served, docum
     assert [event async for event in served.client.watch("t-1", after=str(last))] == []
 
 
-async def test_events_give_up_when_nobody_is_left(served: Served) -> None:
-    async with plain(served.addresses[:1], timeout=0.5) as client:
+async def test_events_give_up_when_nobody_is_left(served: ServedPeers) -> None:
+    async with insecure_client(served.addresses[:1], timeout=0.5) as client:
         watching = asyncio.create_task(anext(client.events()))
         await asyncio.sleep(0.1)
         await served.stop(0)
@@ -143,14 +143,14 @@ async def test_events_give_up_when_nobody_is_left(served: Served) -> None:
             await asyncio.wait_for(watching, 10)
 
 
-async def test_a_break_loses_no_event_even_if_none_was_seen_yet(served: Served) -> None:
+async def test_a_break_loses_no_event_even_if_none_was_seen_yet(served: ServedPeers) -> None:
     async with aclosing(served.client.events()) as events:
         following = asyncio.ensure_future(anext(events))
-        await until(lambda: served.servers[0]._context.streams)
+        await until(lambda: served.servers[0]._context.stream_slots)
         for peer in served.peers:
             peer.lagging = True
         await served.stop(0)
-        await served.peers[1].decide(DrainNode("node-3", True))
+        await served.peers[1].execute(DrainNode("node-3", True))
         served.peers[2].catch_up()
         event = await asyncio.wait_for(following, 10)
     assert (event["type"], event["node"]) == ("nodeStatus", "node-3")

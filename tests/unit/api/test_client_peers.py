@@ -21,24 +21,24 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.model.resolved import ResolvedOrchestration
-from tests.support.api.plain_http import plain
-from tests.support.fakes.fake_peer import Document, Served, TaskDriver
+from tests.support.api.plain_http import insecure_client
+from tests.support.fakes.fake_peer import Document, ServedPeers, TaskDriver
 from tests.support.waiting import until
 
 # ---- peers in turn
 
 
-async def test_a_dead_peer_is_passed_over(served: Served) -> None:
+async def test_a_dead_peer_is_passed_over(served: ServedPeers) -> None:
     await served.stop(0)
     assert (await served.client.status()).name == "node-2"
 
 
-async def test_a_write_goes_to_a_peer_that_has_a_quorum(served: Served, document: Document) -> None:
+async def test_a_write_goes_to_a_peer_that_has_a_quorum(served: ServedPeers, document: Document) -> None:
     served.peers[0].quorum = False
     assert (await served.client.submit(document, task_id="t-1")).id == "t-1"
 
 
-async def test_without_any_quorum_a_write_says_who_is_missing(served: Served, document: Document) -> None:
+async def test_without_any_quorum_a_write_says_who_is_missing(served: ServedPeers, document: Document) -> None:
     for peer in served.peers:
         peer.quorum = False
     with pytest.raises(NoQuorum, match="1 peer is missing for a majority of the 3 voters") as caught:
@@ -47,7 +47,7 @@ async def test_without_any_quorum_a_write_says_who_is_missing(served: Served, do
     assert caught.value.spec.definite
 
 
-async def test_an_unknown_outcome_is_repeated_with_the_same_id(served: Served, document: Document) -> None:
+async def test_an_unknown_outcome_is_repeated_with_the_same_id(served: ServedPeers, document: Document) -> None:
     for peer in served.peers:
         peer.error = OutcomeUnknown("the leader changed")
     submitting = asyncio.create_task(served.client.submit(document, task_id="t-1"))
@@ -59,7 +59,7 @@ async def test_an_unknown_outcome_is_repeated_with_the_same_id(served: Served, d
 
 
 async def test_a_schedule_is_triggered_once_also_if_the_answer_is_lost(
-    served: Served, document: Document, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, document: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = served.peers[0]
     submit = first.submit
@@ -75,7 +75,7 @@ async def test_a_schedule_is_triggered_once_also_if_the_answer_is_lost(
 
 
 async def test_a_schedule_whose_only_time_is_over_is_refused_unless_it_had_it(
-    served: Served, document: Document
+    served: ServedPeers, document: Document
 ) -> None:
     once = {**document, "spec": {**document["spec"], "schedule": {"at": "2020-01-31T14:30"}}}
     with pytest.raises(Refused, match="its only start time is in the past"):
@@ -86,29 +86,29 @@ async def test_a_schedule_whose_only_time_is_over_is_refused_unless_it_had_it(
 
 
 async def test_what_kubernetes_told_a_peer_is_told(
-    served: Served, document: Document, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, document: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def with_pods(_: ResolvedOrchestration) -> ResolvedOrchestration:
         raise ApiServerFailed("the API server: pods is forbidden", 403)
 
-    monkeypatch.setattr(served.peers[0], "with_pods", with_pods)
+    monkeypatch.setattr(served.peers[0], "resolve_pods", with_pods)
     with pytest.raises(ApiServerFailed, match="pods is forbidden") as told:
         await served.client.submit(document)
     assert told.value.spec.exit_code == 3
 
 
-async def test_an_outcome_that_stays_unknown_is_said(served: Served, document: Document) -> None:
+async def test_an_outcome_that_stays_unknown_is_said(served: ServedPeers, document: Document) -> None:
     served.peers[0].error = OutcomeUnknown("the leader changed")
     served.peers[1].error = served.peers[2].error = NoQuorum("no majority")
-    async with plain(served.addresses, timeout=0.5) as client:
+    async with insecure_client(served.addresses, timeout=0.5) as client:
         with pytest.raises(OutcomeUnknown, match="may have been carried out") as caught:
             await client.submit(document)
     assert caught.value.hint.command == f"raftchaos task show {caught.value.details['task']}"
 
 
-async def test_a_busy_peer_is_tried_again(served: Served, document: Document) -> None:
+async def test_a_busy_peer_is_tried_again(served: ServedPeers, document: Document) -> None:
     served.peers[0].error = Busy("256 proposals are in flight")
-    async with plain(served.addresses[:1]) as client:
+    async with insecure_client(served.addresses[:1]) as client:
         submitting = asyncio.create_task(client.submit(document, task_id="t-1"))
         await until(lambda: served.peers[0].writes >= 2)
         served.peers[0].error = None
@@ -116,12 +116,12 @@ async def test_a_busy_peer_is_tried_again(served: Served, document: Document) ->
 
 
 async def test_nobody_there() -> None:
-    async with plain(["127.0.0.1:1"]) as client:
+    async with insecure_client(["127.0.0.1:1"]) as client:
         with pytest.raises(Unreachable, match=r"127\.0\.0\.1:1: Connection refused"):
             await client.status()
 
 
-async def test_whoever_is_no_peer_is_passed_over(served: Served) -> None:
+async def test_whoever_is_no_peer_is_passed_over(served: ServedPeers) -> None:
     """Some other HTTP server, and something that speaks no HTTP."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -133,16 +133,16 @@ async def test_whoever_is_no_peer_is_passed_over(served: Served) -> None:
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         other = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        async with plain([other, served.addresses[1]]) as client:
+        async with insecure_client([other, served.addresses[1]]) as client:
             assert (await client.status()).name == "node-2"
-        async with plain([other]) as client:
+        async with insecure_client([other]) as client:
             for asking in (client.status, client.nodes):
                 with pytest.raises(Unreachable, match="is this the API address of a raftchaos peer") as caught:
                     await asking()
                 assert other in str(caught.value)
 
 
-async def test_a_defect_of_a_peer_is_told_without_its_inside(served: Served, document: Document) -> None:
+async def test_a_defect_of_a_peer_is_told_without_its_inside(served: ServedPeers, document: Document) -> None:
     served.peers[0].crash = ValueError("secret inside")
     with pytest.raises(RaftchaosError) as caught:
         await served.client.submit(document)
@@ -176,36 +176,39 @@ def frozen() -> Iterator[str]:
         yield f"127.0.0.1:{listening.getsockname()[1]}"
 
 
-async def test_a_frozen_peer_is_passed_over(served: Served, frozen: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.client.calls.READ", 0.1)
-    async with plain([frozen, *served.addresses]) as client:
+async def test_a_frozen_peer_is_passed_over(served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftchaos.client.calls.READ_TIMEOUT_SECONDS", 0.1)
+    async with insecure_client([frozen, *served.addresses]) as client:
         assert (await client.status()).name == "node-1"
 
 
 async def test_a_frozen_peer_does_not_hold_up_a_halt(
-    served: Served, frozen: str, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.client.OTHERS", 0.1)
-    async with plain([frozen, *served.addresses], timeout=60.0) as client, asyncio.timeout(4):
+    monkeypatch.setattr("raftchaos.client.HALT_GRACE_SECONDS", 0.1)
+    async with insecure_client([frozen, *served.addresses], timeout=60.0) as client, asyncio.timeout(4):
         assert (await client.halt("stop")).told == ("node-1", "node-2", "node-3")
 
 
 async def test_a_frozen_peer_does_not_hold_up_its_own_removal(
-    served: Served, frozen: str, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.client.calls.READ", 1.0)
-    async with plain([frozen, *served.addresses], timeout=60.0) as client, asyncio.timeout(20):  # it may take 30 s
+    monkeypatch.setattr("raftchaos.client.calls.READ_TIMEOUT_SECONDS", 1.0)
+    async with (
+        insecure_client([frozen, *served.addresses], timeout=60.0) as client,
+        asyncio.timeout(20),
+    ):  # it may take 30 s
         await client.remove_node("node-3")
         assert [node.name for node in await client.nodes()] == ["node-1", "node-2"]
 
 
 async def test_waiting_at_a_frozen_stream_ends_with_the_task(
-    served: Served, document: Document, monkeypatch: pytest.MonkeyPatch
+    served: ServedPeers, document: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.client.tasks.LOOK_AGAIN", 0.1)
+    monkeypatch.setattr("raftchaos.client.tasks.POLL_INTERVAL_SECONDS", 0.1)
     await served.client.submit(document, task_id="t-1")
     waiting = asyncio.create_task(served.client.wait("t-1"))
-    await until(lambda: served.servers[0]._context.streams)
+    await until(lambda: served.servers[0]._context.stream_slots)
     for event_log in (peer.machine.events for peer in served.peers):
         event_log._subscribers.clear()  # the streams hear nothing any more
     await served.client.cancel("t-1")

@@ -8,17 +8,17 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from raftchaos.api.console import FILES
+from raftchaos.api.console import STATIC_DIRECTORY
 from raftchaos.core import commands
 from raftchaos.http_client import http_session
 from raftchaos.identity.tls import client_context
-from tests.support.api.secured_peer import Secured, bearer
+from tests.support.api.secured_peer import SecuredPeer, bearer_header
 
 API = "/api/v1"
 
 
 @pytest.fixture
-async def browser(secured: Secured) -> AsyncIterator[aiohttp.ClientSession]:
+async def browser(secured: SecuredPeer) -> AsyncIterator[aiohttp.ClientSession]:
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities))
     async with http_session(f"https://{secured.address}", connector=connector) as session:
         yield session
@@ -36,12 +36,12 @@ async def test_everybody_gets_the_page_and_no_site_may_frame_it(browser: aiohttp
         assert "default-src 'none'" in policy
         assert "unsafe" not in policy
         assert response.headers["X-Content-Type-Options"] == "nosniff"
-        assert await response.read() == (FILES / "index.html").read_bytes()
+        assert await response.read() == (STATIC_DIRECTORY / "index.html").read_bytes()
         assert response.headers["Content-Encoding"] == "gzip"
         tag = response.headers["ETag"]
     async with browser.get("/", headers={"Accept-Encoding": "identity"}) as response:
         assert "Content-Encoding" not in response.headers
-        assert await response.read() == (FILES / "index.html").read_bytes()
+        assert await response.read() == (STATIC_DIRECTORY / "index.html").read_bytes()
     async with browser.get("/", headers={"If-None-Match": tag}) as response:
         assert response.status == 304
 
@@ -58,12 +58,12 @@ async def test_only_files_of_the_page_are_served(browser: aiohttp.ClientSession,
 
 
 async def test_the_page_asks_as_programs_do_and_no_cookie_says_who(
-    secured: Secured, browser: aiohttp.ClientSession
+    secured: SecuredPeer, browser: aiohttp.ClientSession
 ) -> None:
     async with browser.get(f"{API}/session") as response:
         assert response.status == 401
     token = secured.token("operator")
-    async with browser.get(f"{API}/session", headers=bearer(token)) as response:
+    async with browser.get(f"{API}/session", headers=bearer_header(token)) as response:
         assert "Set-Cookie" not in response.headers
         told = await response.json()
         assert (told["name"], told["role"], told["node"]) == ("operator", "operator", secured.peer.name)
@@ -71,12 +71,12 @@ async def test_the_page_asks_as_programs_do_and_no_cookie_says_who(
     async with browser.get(f"{API}/status", headers={"Cookie": f"__Host-raftchaos={token}"}) as response:
         assert response.status == 401
     secured.peer.write(commands.RevokeToken("operator"))
-    async with browser.get(f"{API}/session", headers=bearer(token)) as response:
+    async with browser.get(f"{API}/session", headers=bearer_header(token)) as response:
         assert response.status == 401
 
 
-async def test_a_page_of_another_site_gets_nothing(secured: Secured, browser: aiohttp.ClientSession) -> None:
-    admin = bearer(secured.token("admin"))
+async def test_a_page_of_another_site_gets_nothing(secured: SecuredPeer, browser: aiohttp.ClientSession) -> None:
+    admin = bearer_header(secured.token("admin"))
     for origin in ("https://evil.example", "null", "https://127.0.0.1:1"):
         for method, path in (("POST", "/halt"), ("GET", "/status"), ("GET", "/session")):
             headers = {**admin, "Origin": origin}

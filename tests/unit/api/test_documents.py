@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from raftchaos import limits
-from raftchaos.http_server.reading import checked
-from tests.support.api.plain_http import problem
+from raftchaos.http_server.reading import check_text
+from tests.support.api.plain_http import assert_problem
 
 API = "/api/v1"
 
@@ -46,9 +46,11 @@ async def test_every_problem_has_its_line(http: aiohttp.ClientSession, document:
 
 @pytest.mark.parametrize("text", ["", "a: [", "- 1", "\x00", "\ud800", "&a [*a]"])
 def test_what_is_no_experiment_is_a_problem_and_no_error(text: str) -> None:
-    assert checked(text).problems
+    assert check_text(text).problems
 
 
 async def test_a_long_text_is_refused(http: aiohttp.ClientSession) -> None:
-    async with http.post(f"{API}/documents/check", json={"text": "a" * (limits.CHECKED + 1)}) as response:
-        await problem(response, 400, "usage")
+    async with http.post(
+        f"{API}/documents/check", json={"text": "a" * (limits.MAX_CHECKED_YAML_LENGTH + 1)}
+    ) as response:
+        await assert_problem(response, 400, "usage")

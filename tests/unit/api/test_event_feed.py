@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.api.feed import EventFeed
 from raftchaos.core.events import EventLog
-from raftchaos.core.service_records import LAST_NUMBER, EventId, Gap
+from raftchaos.core.service_records import LAST_EVENT_NUMBER, EventGap, EventId
 from raftchaos.errors import UsageError
 from raftchaos.model.events import Event, EventType
 
@@ -18,8 +18,8 @@ def event(index: int, number: int = 0) -> Event:
     return Event(index, number, EventType.TASK_STATUS, 0)
 
 
-async def take(feed: EventFeed, after: EventId | None, count: int) -> list[Event | Gap]:
-    found: list[Event | Gap] = []
+async def take(feed: EventFeed, after: EventId | None, count: int) -> list[Event | EventGap]:
+    found: list[Event | EventGap] = []
     async with asyncio.timeout(5), aclosing(feed.stream(after)) as stream:
         async for one in stream:
             found.append(one)
@@ -55,7 +55,7 @@ async def test_without_a_place_it_begins_now(log: EventLog, feed: EventFeed) -> 
 
 async def test_a_place_ahead_of_this_peer_waits_for_it(log: EventLog, feed: EventFeed) -> None:
     log.add([event(1)])
-    async with aclosing(feed.stream(EventId(2, LAST_NUMBER))) as stream:
+    async with aclosing(feed.stream(EventId(2, LAST_EVENT_NUMBER))) as stream:
         following = asyncio.ensure_future(anext(stream))
         await asyncio.sleep(0)
         log.add([event(2)])
@@ -70,7 +70,7 @@ async def test_a_slow_reader_gets_a_gap(log: EventLog, feed: EventFeed) -> None:
         log.add([event(1), event(2)])
         assert await anext(stream) == event(1)
         log.add([event(index) for index in range(3, 100)])
-        assert await anext(stream) == Gap(EventId(1, 0), EventId(89, 0))
+        assert await anext(stream) == EventGap(EventId(1, 0), EventId(89, 0))
         assert [await anext(stream) for _ in range(10)] == [event(index) for index in range(90, 100)]
 
 
@@ -88,10 +88,10 @@ async def test_a_reader_that_was_interrupted_by_new_events_misses_none(log: Even
 
 async def test_a_snapshot_is_a_gap_for_those_who_are_behind_it(log: EventLog, feed: EventFeed) -> None:
     log.add([event(1)])
-    log.restart(50)
+    log.reset(50)
     log.add([event(51)])
-    assert await take(feed, EventId(1, 0), 2) == [Gap(EventId(1, 0), EventId(50, LAST_NUMBER)), event(51)]
-    assert await take(feed, EventId(50, LAST_NUMBER), 1) == [event(51)]
+    assert await take(feed, EventId(1, 0), 2) == [EventGap(EventId(1, 0), EventId(50, LAST_EVENT_NUMBER)), event(51)]
+    assert await take(feed, EventId(50, LAST_EVENT_NUMBER), 1) == [event(51)]
 
 
 async def test_closing_ends_every_stream(log: EventLog, feed: EventFeed) -> None:

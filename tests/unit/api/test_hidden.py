@@ -7,8 +7,8 @@ from typing import Any
 import aiohttp
 
 from raftchaos.api.routes import ROUTES
-from raftchaos.core.task_records import AskedFor, record
-from tests.support.fakes.fake_peer import Served, TaskDriver
+from raftchaos.core.task_records import TaskWithRuns, build_record
+from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 SECRET = "s3cret"
 HEADERS = {"Authorization": f"Bearer {SECRET}"}
@@ -41,7 +41,7 @@ SPEC: dict[str, Any] = {
 
 
 async def test_no_answer_has_a_secret_of_an_experiment(
-    served: Served, http: aiohttp.ClientSession, document: dict[str, object]
+    served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, object]
 ) -> None:
     peer, said = served.peers[0], {}
     events: list[object] = []
@@ -65,9 +65,9 @@ async def test_no_answer_has_a_secret_of_an_experiment(
     driver.start("node-1")
     driver.end("node-1")
     driver.finish()
-    before = peer.machine.before
-    asked_for = AskedFor(before.tasks["t"], tuple(before.runs_of("t")))
-    peer.kept["t"] = record("node-1", "0.1.0", asked_for, served.log.now_ms, (), ())
+    before = peer.machine.previous_state
+    asked_for = TaskWithRuns(before.tasks["t"], tuple(before.runs_of("t")))
+    peer.kept["t"] = build_record("node-1", "0.1.0", asked_for, served.log.now_ms, (), ())
     await ask_all()
     assert {path.split()[0] for path, text in said.items() if SECRET in text} == {"/api/v1/backup"}, "only for admins"
     assert SECRET not in repr(events)

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from raftchaos.api.routes import PREFIX, ROUTES
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
-from raftchaos.model.api.faults import TOXIPROXY_RUN, SeenFault
-from tests.support.fakes.fake_analyst import Analyst
-from tests.support.fakes.fake_peer import Served, TaskDriver
+from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX, ObservedFault
+from tests.support.fakes.fake_analyst import FakeAnalyst
+from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 JOINER = {"name": "node-4", "directory": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
 PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:9001", "certificate": "/a", "key": "/b"}
@@ -91,7 +91,7 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
 
 
 async def test_every_answer_is_as_it_is_described(
-    served: Served, http: aiohttp.ClientSession, document: dict[str, object], tmp_path: Path
+    served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, object], tmp_path: Path
 ) -> None:
     async with http.get(f"{PREFIX}/openapi.json") as response:
         described = await response.json()
@@ -110,13 +110,15 @@ async def test_every_answer_is_as_it_is_described(
             told = await response.json(content_type=None)
             assert response.status < 300, (method, path, told)
         jsonschema.Draft202012Validator(schema).validate(told)
-    every = {(route.method, route.path.removeprefix(PREFIX)) for route in ROUTES if route.media == "application/json"}
+    every = {
+        (route.method, route.path.removeprefix(PREFIX)) for route in ROUTES if route.media_type == "application/json"
+    }
     assert asked.keys() == every
 
 
-def _analyst(folder: Path) -> Analyst:
+def _analyst(folder: Path) -> FakeAnalyst:
     """One that has recorded an hour, in which everything failed for a while."""
-    analyst = Analyst(folder, "node-1", SystemClock())
+    analyst = FakeAnalyst(folder, "node-1", SystemClock())
     generator, now = np.random.default_rng(1), time.time()
     at = np.sort(generator.uniform(now - 3600, now, 6000))
     failed = (generator.random(len(at)) < 0.05) | ((now - 600 < at) & (at < now - 300))
@@ -126,7 +128,7 @@ def _analyst(folder: Path) -> Analyst:
     return analyst
 
 
-async def _happened(served: Served, document: dict[str, object]) -> None:
+async def _happened(served: ServedPeers, document: dict[str, object]) -> None:
     """Something to tell: a task that has ended, one that runs, faults that are on."""
     for task in ("ended", "running"):
         await served.client.submit(document, task_id=task)
@@ -140,6 +142,6 @@ async def _happened(served: Served, document: dict[str, object]) -> None:
     served.log.append(commands.SubmitTask("careful", careful))
     served.log.append(commands.TrustAuthority("a" * 64, "pem"))
     served.peers[0].seen = [
-        SeenFault(f"{TOXIPROXY_RUN}x", "latency", "proxy:a", True, SeenFault.DORMANT, {"touched": 3}),
-        SeenFault("running/1/0/node-1/1", "latency", "proxy:a", True, ""),
+        ObservedFault(f"{TOXIPROXY_RUN_PREFIX}x", "latency", "proxy:a", True, ObservedFault.DORMANT, {"touched": 3}),
+        ObservedFault("running/1/0/node-1/1", "latency", "proxy:a", True, ""),
     ]

@@ -8,14 +8,14 @@ import aiohttp
 import pytest
 
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.task_records import AskedFor, TaskRecord, record
+from raftchaos.core.task_records import TaskRecord, TaskWithRuns, build_record
 from raftchaos.errors import NotFound, Refused
 from raftchaos.records.record import unpack
-from tests.support.api.plain_http import plain
-from tests.support.fakes.fake_peer import Served, TaskDriver
+from tests.support.api.plain_http import insecure_client
+from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 
-async def _ended(served: Served, document: dict[str, object]) -> TaskRecord:
+async def _ended(served: ServedPeers, document: dict[str, object]) -> TaskRecord:
     """Runs a task to its end, and gives what the first peer has kept of it."""
     await served.client.submit(document, task_id="t")
     driver = TaskDriver(served.log, "t")
@@ -24,19 +24,19 @@ async def _ended(served: Served, document: dict[str, object]) -> TaskRecord:
     driver.end("node-1")
     driver.finish()
     before = _before(served.peers[0].machine)
-    kept = served.peers[0].kept["t"] = record("node-1", "0.1.0", before, served.log.now_ms, (), ())
+    kept = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", before, served.log.now_ms, (), ())
     return kept
 
 
-def _before(machine: ReplicatedState) -> AskedFor:
-    return AskedFor(machine.before.tasks["t"], tuple(machine.before.runs_of("t")))
+def _before(machine: ReplicatedState) -> TaskWithRuns:
+    return TaskWithRuns(machine.previous_state.tasks["t"], tuple(machine.previous_state.runs_of("t")))
 
 
 async def test_a_report_has_all_of_the_task_and_names_who_is_missing(
-    served: Served, document: dict[str, object]
+    served: ServedPeers, document: dict[str, object]
 ) -> None:
     await _ended(served, document)
-    async with plain(served.addresses[:1]) as client:
+    async with insecure_client(served.addresses[:1]) as client:
         report = await client.report("t")
     assert report.task.status == "completed"
     assert [run.node for run in report.task.steps[0].runs] == ["node-1"]
@@ -50,9 +50,9 @@ async def test_a_report_has_all_of_the_task_and_names_who_is_missing(
     assert served.peers[0].asked[-1][1]["asked"] == "false", "it has what was asked for"
 
 
-async def test_a_peer_tells_others_what_it_has_seen(served: Served, document: dict[str, object]) -> None:
+async def test_a_peer_tells_others_what_it_has_seen(served: ServedPeers, document: dict[str, object]) -> None:
     kept = await _ended(served, document)
-    ask = served.client.unread
+    ask = served.client.raw_analytics
     whole = await ask("report/t", {"asked": "true"}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(whole, TaskRecord) == kept
     part = await ask("report/t", {}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
@@ -62,7 +62,7 @@ async def test_a_peer_tells_others_what_it_has_seen(served: Served, document: di
 
 
 async def test_a_browser_gets_it_as_a_page_of_its_own(
-    served: Served, http: aiohttp.ClientSession, document: dict[str, Any]
+    served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, Any]
 ) -> None:
     document["spec"]["description"] = "<script>alert(1)</script>"
     await _ended(served, document)
@@ -77,25 +77,25 @@ async def test_a_browser_gets_it_as_a_page_of_its_own(
         assert response.status == 404
 
 
-async def test_people_see_a_running_task(served: Served, document: dict[str, object]) -> None:
+async def test_people_see_a_running_task(served: ServedPeers, document: dict[str, object]) -> None:
     await served.client.submit(document, task_id="t")
     driver = TaskDriver(served.log, "t")
     driver.plan("node-1")
     driver.start("node-1")
     machine, now_ms = served.peers[0].machine, served.log.now_ms
-    asked = AskedFor(machine.state.tasks["t"], tuple(machine.state.runs_of("t")))
-    kept = served.peers[0].kept["t"] = record("node-1", "0.1.0", asked, now_ms, (), ())
-    async with plain(served.addresses[:1]) as client:
+    asked = TaskWithRuns(machine.state.tasks["t"], tuple(machine.state.runs_of("t")))
+    kept = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", asked, now_ms, (), ())
+    async with insecure_client(served.addresses[:1]) as client:
         report = await client.report("t", so_far=True)
     assert report.task.status == "running"
     assert [run.status for run in report.task.steps[0].runs] == ["active"]
     assert {"before", "faults", "now"} <= set(report.traffic.phases)
     query = {"until": str(now_ms), "asked": "true"}
-    told = await served.client.unread("report/t", query, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
+    told = await served.client.raw_analytics("report/t", query, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(told, TaskRecord) == kept
 
 
-async def test_there_is_no_report_before_the_end(served: Served, document: dict[str, object]) -> None:
+async def test_there_is_no_report_before_the_end(served: ServedPeers, document: dict[str, object]) -> None:
     await served.client.submit(document, task_id="t")
     with pytest.raises(Refused, match="its report is made when it has ended"):
         await served.client.report("t")

@@ -8,7 +8,7 @@ import json
 import pytest
 
 from tests.support.api.plain_http import API
-from tests.support.fakes.fake_peer import Served
+from tests.support.fakes.fake_peer import ServedPeers
 
 
 async def ask(address: str, *requests: str) -> list[tuple[bytes, bytes]]:
@@ -27,7 +27,7 @@ async def ask(address: str, *requests: str) -> list[tuple[bytes, bytes]]:
     return found
 
 
-async def test_a_response_is_the_same_with_and_without_keep_alive(served: Served) -> None:
+async def test_a_response_is_the_same_with_and_without_keep_alive(served: ServedPeers) -> None:
     asked = f"POST {API}/nodes/node-1/drain HTTP/1.1\nHost: localhost\n"
     (first, one), (last, two) = await ask(served.addresses[0], asked + "\n", asked + "Connection: close\n\n")
     ((old, three),) = await ask(served.addresses[0], asked.replace("1.1", "1.0") + "\n")
@@ -41,7 +41,7 @@ async def test_a_response_is_the_same_with_and_without_keep_alive(served: Served
         assert b"\r\ndate: " in head.lower()
 
 
-async def test_who_asks_first_whether_to_send_a_body_is_told(served: Served) -> None:
+async def test_who_asks_first_whether_to_send_a_body_is_told(served: ServedPeers) -> None:
     head = f"POST {API}/nodes/node-1/drain HTTP/1.1\nHost: localhost\nContent-Type: application/json\n"
     told, answered = await ask(served.addresses[0], head + "Content-Length: 2\nExpect: 100-continue\n\n", "{}")
     assert told[0].startswith(b"HTTP/1.1 100 ")
@@ -49,7 +49,7 @@ async def test_who_asks_first_whether_to_send_a_body_is_told(served: Served) -> 
 
 
 @pytest.mark.parametrize("first", ["drain", "%64rain"])
-async def test_a_slash_within_a_name_is_part_of_the_name(served: Served, first: str) -> None:
+async def test_a_slash_within_a_name_is_part_of_the_name(served: ServedPeers, first: str) -> None:
     asked = "POST {}/nodes/node-1{} HTTP/1.1\nHost: localhost\n\n"
     answers = await ask(served.addresses[0], asked.format(API, f"/{first}"), asked.format(API, f"%2F{first}"))
     assert [head.split()[1] for head, _ in answers] == [b"200", b"405"]

@@ -11,9 +11,9 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.http_client import http_session
-from raftchaos.http_server.shares import Look, Times, leaving
+from raftchaos.http_server.shares import CpuBudget, SingleFlight, eviction_order
 from raftchaos.identity.tls import client_context
-from tests.support.api.secured_peer import Secured, bearer
+from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.waiting import until
 
 EVENTS = "/api/v1/events"
@@ -21,15 +21,15 @@ EVENTS = "/api/v1/events"
 
 def test_who_has_most_gives_first_what_was_idle_longest() -> None:
     held = {1: "bob", 2: "eve", 3: "bob", 4: "bob", 5: "eve", 6: "dan"}
-    assert leaving(held) == [1, 2, 3, 4, 5, 6]
-    assert leaving({7: "dan", **held})[:2] == [1, 7]
+    assert eviction_order(held) == [1, 2, 3, 4, 5, 6]
+    assert eviction_order({7: "dan", **held})[:2] == [1, 7]
 
 
 async def test_a_caller_finds_a_stream_though_another_has_taken_all(
-    secured: Secured, monkeypatch: pytest.MonkeyPatch
+    secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "EVENT_STREAMS", 3)
-    viewer, admin = bearer(secured.token("viewer")), bearer(secured.token("admin"))
+    monkeypatch.setattr(limits, "MAX_EVENT_STREAMS", 3)
+    viewer, admin = bearer_header(secured.token("viewer")), bearer_header(secured.token("admin"))
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities, None))
     async with http_session(f"https://{secured.address}", connector=connector) as session:
         taken = [await session.get(EVENTS, headers=viewer) for _ in range(3)]
@@ -46,7 +46,7 @@ async def test_a_caller_finds_a_stream_though_another_has_taken_all(
 
 
 async def test_readers_have_a_part_of_the_time_together_and_take_turns() -> None:
-    times, counts = Times(), dict.fromkeys(("bob", "eve"), 0)
+    times, counts = CpuBudget(), dict.fromkeys(("bob", "eve"), 0)
 
     async def work(seconds: float) -> None:
         end = time.thread_time() + seconds
@@ -54,20 +54,20 @@ async def test_readers_have_a_part_of_the_time_together_and_take_turns() -> None
             await asyncio.sleep(0)
 
     async def ask(who: str, seconds: float) -> None:
-        await times.fair(who, work(seconds))
+        await times.run(who, work(seconds))
         counts[who] += 1
 
     await ask("bob", 0.7)
     greedy = [asyncio.create_task(ask("bob", 0.01)) for _ in range(50)]
     for _ in range(3):
         await ask("eve", 0.0)
-    assert times.used() < 0.6, "she waited until they had used less"
+    assert times.charge() < 0.6, "she waited until they had used less"
     assert counts["bob"] <= 5, "but not for all of his"
     for task in greedy:
         task.cancel()
     await asyncio.gather(*greedy, return_exceptions=True)
     with pytest.raises(ZeroDivisionError):
-        await times.fair("dan", broken())
+        await times.run("dan", broken())
 
 
 async def broken() -> None:
@@ -78,16 +78,16 @@ async def broken() -> None:
 
 
 async def test_callers_take_turns_in_a_thread_of_their_own() -> None:
-    times, done = Times(), list[str]()
+    times, done = CpuBudget(), list[str]()
     may = threading.Event()
 
     def work(who: str) -> None:
         may.wait(60)
         done.append(who)
 
-    many = [asyncio.create_task(times.aside((True, "bob"), work, "bob")) for _ in range(50)]
+    many = [asyncio.create_task(times.run_in_thread((True, "bob"), work, "bob")) for _ in range(50)]
     await asyncio.sleep(0)
-    one = asyncio.create_task(times.aside((True, "eve"), work, "eve"))
+    one = asyncio.create_task(times.run_in_thread((True, "eve"), work, "eve"))
     async with asyncio.timeout(20):
         await asyncio.to_thread(may.set)  # as a peer writes down a halt
         await one
@@ -96,7 +96,7 @@ async def test_callers_take_turns_in_a_thread_of_their_own() -> None:
 
 
 async def test_what_readers_have_done_in_that_thread_counts() -> None:
-    times, done = Times(), list[str]()
+    times, done = CpuBudget(), list[str]()
 
     def work(who: str) -> None:
         end = time.thread_time() + 0.6
@@ -104,9 +104,9 @@ async def test_what_readers_have_done_in_that_thread_counts() -> None:
             pass
         done.append(who)
 
-    many = [asyncio.create_task(times.aside((False, str(who)), work, "reader")) for who in range(5)]
+    many = [asyncio.create_task(times.run_in_thread((False, str(who)), work, "reader")) for who in range(5)]
     await until(lambda: len(done) == 1)
-    await times.aside((True, "operator"), work, "operator")
+    await times.run_in_thread((True, "operator"), work, "operator")
     assert done == ["reader", "operator"], "the others wait until readers have used less"
     for task in many:
         task.cancel()
@@ -122,7 +122,7 @@ async def test_one_look_is_for_all_who_ask_before_it_begins() -> None:
         await may.wait()
         return looks
 
-    shared = Look(look)
+    shared = SingleFlight(look)
     asked = [asyncio.create_task(shared()) for _ in range(50)]
     await asyncio.sleep(0)
     may.set()

@@ -12,7 +12,7 @@ from raftchaos.cli.main import main
 from raftchaos.core.commands import UpdateProxies
 from tests.support.api_servers import served
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
-from tests.support.fakes.fake_peer import Served
+from tests.support.fakes.fake_peer import ServedPeers
 
 __all__ = ["served"]  # a fixture
 
@@ -34,7 +34,7 @@ def raftchaos(capsys: pytest.CaptureFixture[str]) -> Callable[..., CliResult]:
 
 
 @pytest.fixture
-async def ask(served: Served, capsys: pytest.CaptureFixture[str]) -> AsyncCliRunner:
+async def ask(served: ServedPeers, capsys: pytest.CaptureFixture[str]) -> AsyncCliRunner:
     """Runs the command line against the served peers, beside the loop that serves them."""
     for name in served.log.nodes:  # `run` waits for seconds to see whether a proxy gets its first client
         served.log.append(UpdateProxies(name, 1, ["payments"], called=["payments"]))

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from raftchaos.cli.moments import read_time
+from raftchaos.cli.moments import parse_timestamp
 
 HEAD = "timestamp,value\n"
 
@@ -95,13 +95,13 @@ def test_files_that_cannot_be_read_or_written(raftchaos, tmp_path: Path) -> None
     ],
 )
 def test_times(text: str, seconds: float) -> None:
-    assert read_time(text) == seconds
+    assert parse_timestamp(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["yesterday", "nan", "1e300", ""])
 def test_what_is_no_time(text: str) -> None:
     with pytest.raises(ValueError):
-        read_time(text)
+        parse_timestamp(text)
 
 
 def test_a_file_is_decomposed_without_a_peer(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]

@@ -13,12 +13,12 @@ from raftchaos import limits
 from raftchaos.cli.main import cli, main
 from raftchaos.cli.output import text_with_peer
 from raftchaos.core import commands
-from raftchaos.model.api.faults import SeenFault
+from raftchaos.model.api.faults import ObservedFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
-from tests.support.fakes.fake_peer import TERM, Served, TaskDriver
+from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
 
 
-async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: AsyncCliRunner) -> None:
+async def test_a_hint_leads_to_the_peer_that_was_asked(served: ServedPeers, ask: AsyncCliRunner) -> None:
     done = await ask("node", "show", "none")
     peers = f"--peer http://{','.join(served.addresses)}"
     assert done.err.endswith(f"; to see the nodes: `raftchaos node list {peers}`\n")
@@ -34,7 +34,7 @@ def test_a_hint_names_the_peer_before_it_redirects() -> None:
     )
 
 
-async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: AsyncCliRunner) -> None:
+async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: ServedPeers, ask: AsyncCliRunner) -> None:
     settings = ["--set", "latencyMs=250", "--set", "proxy=payments", "--set", "pulse.activeSeconds=5"]
     settings += ["--set", "pulse.dormantSeconds=2", "--duration", "30"]
     done = await ask("fault", "inject", "latency", "--node", "node-2", *settings, "-o", "json")
@@ -53,13 +53,13 @@ async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: A
 
 
 @pytest.mark.parametrize("setting", ["latencyMs", "=5", "pulse..x=1"])
-async def test_a_setting_that_is_none(served: Served, ask: AsyncCliRunner, setting: str) -> None:
+async def test_a_setting_that_is_none(served: ServedPeers, ask: AsyncCliRunner, setting: str) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", setting)
     assert done.code == 2
     assert "expected NAME=VALUE" in done.err
 
 
-async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: Served, ask: AsyncCliRunner) -> None:
+async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: ServedPeers, ask: AsyncCliRunner) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latncyMs=5")
     assert done.code == 2
     assert "did you mean latencyMs?" in done.err
@@ -67,12 +67,12 @@ async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: Se
     assert not served.peers[0].state.tasks
 
 
-async def test_a_problem_of_typed_words_is_told_in_these_words(served: Served, ask: AsyncCliRunner) -> None:
+async def test_a_problem_of_typed_words_is_told_in_these_words(served: ServedPeers, ask: AsyncCliRunner) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latencyMs=fast")
     assert done.err.startswith('error: latencyMs: found the text "fast", expected a number; ')
 
 
-async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: Served, ask: AsyncCliRunner) -> None:
+async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: ServedPeers, ask: AsyncCliRunner) -> None:
     unnamed = await ask("fault", "inject", "latency", "--dry-run")
     assert (unnamed.code, "expected one or more of node-1, node-2, node-3" in unnamed.err) == (2, True)
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--dry-run")
@@ -80,27 +80,29 @@ async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: Served, 
     assert not served.peers[0].state.tasks
 
 
-async def test_what_is_on_is_listed_with_what_differs(served: Served, ask: AsyncCliRunner) -> None:
+async def test_what_is_on_is_listed_with_what_differs(served: ServedPeers, ask: AsyncCliRunner) -> None:
     for number, peer in enumerate(served.peers):  # a registered address has no port of the test
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", served.addresses[number]))
     assert (await ask("fault", "list")).out == "no active faults\n"
-    served.peers[1].seen = [SeenFault("t/1/0/n/1", "latency", "proxy:a", True, "", {"touched": 3})]
+    served.peers[1].seen = [ObservedFault("t/1/0/n/1", "latency", "proxy:a", True, "", {"touched": 3})]
     done = await ask("fault", "list", "-o", "json")
     assert done.code == 0, done.err
     (fault,) = json.loads(done.out)["faults"]
     assert (fault["node"], fault["target"], fault["effect"]) == (served.peers[1].name, "proxy:a", {"touched": 3})
-    served.peers[1].seen.append(SeenFault("t/2/0/n/1", "custom", "plugin:p", True, SeenFault.UNREADABLE))
+    served.peers[1].seen.append(ObservedFault("t/2/0/n/1", "custom", "plugin:p", True, ObservedFault.UNREADABLE))
     done = await ask("fault", "list")
     assert done.code == 0
     assert "cannot be read back" in done.out
-    served.peers[1].seen.append(SeenFault("stranger", "latency", "proxy:b", False, SeenFault.LEFT_OVER))
+    served.peers[1].seen.append(ObservedFault("stranger", "latency", "proxy:b", False, ObservedFault.LEFT_OVER))
     done = await ask("fault", "list", "--node", served.peers[1].name)
     assert done.code == 6
     assert "leftOver" in done.out
     assert (await ask("fault", "list", "--node", "nobody")).code == 2
 
 
-async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served: Served, ask: AsyncCliRunner) -> None:
+async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(
+    served: ServedPeers, ask: AsyncCliRunner
+) -> None:
     for number, peer in enumerate(served.peers):
         address = served.addresses[number] if number != 1 else "127.0.0.1:1"
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
@@ -117,7 +119,7 @@ def nightly(tmp_path: Path) -> str:
 
 
 async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(
-    served: Served, ask: AsyncCliRunner, nightly: str
+    served: ServedPeers, ask: AsyncCliRunner, nightly: str
 ) -> None:
     assert (await ask("run", nightly)).code == 0
     orchestration = served.peers[0].state.schedules["slow-payments"].orchestration
@@ -137,7 +139,7 @@ async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(
     assert "(UTC), skipped while its last task runs" in shown.out
 
 
-async def test_status(served: Served, ask: AsyncCliRunner) -> None:
+async def test_status(served: ServedPeers, ask: AsyncCliRunner) -> None:
     done = await ask("status")
     assert done.code == 0, done.err
     for word in (served.peers[0].cluster, "node-1 in term 3", "3 of 3 voters", "leader", "payments"):
@@ -147,7 +149,9 @@ async def test_status(served: Served, ask: AsyncCliRunner) -> None:
     assert [node["name"] for node in data["nodeList"]] == ["node-1", "node-2", "node-3"]
 
 
-async def test_without_a_quorum_reads_answer_and_writes_say_who_is_missing(served: Served, ask: AsyncCliRunner) -> None:
+async def test_without_a_quorum_reads_answer_and_writes_say_who_is_missing(
+    served: ServedPeers, ask: AsyncCliRunner
+) -> None:
     for peer in served.peers:
         peer.quorum = False
     done = await ask("status")
@@ -205,12 +209,12 @@ async def test_halt_and_resume(ask: AsyncCliRunner, experiment: str) -> None:
 
 
 async def test_as_many_tasks_can_be_listed_as_a_peer_gives(ask: AsyncCliRunner) -> None:
-    assert (await ask("task", "list", "--limit", str(limits.PAGE))).code == 0
-    assert (await ask("task", "list", "--limit", str(limits.PAGE + 1))).code == 2
+    assert (await ask("task", "list", "--limit", str(limits.MAX_PAGE_SIZE))).code == 0
+    assert (await ask("task", "list", "--limit", str(limits.MAX_PAGE_SIZE + 1))).code == 2
 
 
 async def test_tab_completes_what_the_peer_knows(
-    served: Served,
+    served: ServedPeers,
     ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.background import why_by_hand
+from raftchaos.cli.background import manual_start_reason
 from raftchaos.config import peer_settings
 
 
@@ -22,4 +22,4 @@ from raftchaos.config import peer_settings
 )
 def test_a_proxy_gives_nobody_more_rights(tmp_path: Path, more: dict[str, str], why: str) -> None:
     said = {"proxies": [{"name": "db", "listen": "127.0.0.1:7000", "upstream": "https://db.test", **more}]}
-    assert why_by_hand(peer_settings({"data-dir": str(tmp_path)}, said), said) == why
+    assert manual_start_reason(peer_settings({"data-dir": str(tmp_path)}, said), said) == why

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.address import DEFAULT_API
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.cli.exec import command as exec_command
 from raftchaos.errors import Unreachable
@@ -23,9 +23,9 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
     """Somebody listens at the socket of the default address."""
     monkeypatch.delenv("RAFTCHAOS_TOKEN", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setattr(local, "_folders", lambda: [tmp_path / "run"])
+    monkeypatch.setattr(local, "_candidate_directories", lambda: [tmp_path / "run"])
     with socket.socket(socket.AF_UNIX) as listening:
-        listening.bind(str(local.socket_to_serve(HERE)))
+        listening.bind(str(local.server_socket_path(HERE)))
         listening.listen()
         yield listening
 
@@ -34,7 +34,7 @@ def test_the_peer_here_goes_before_a_login_elsewhere(own_peer: socket.socket) ->
     write_context("default", Login([THERE], "rct_token", "its CA"))
     assert credentials_for(HERE) == ([HERE], None)
     own_peer.close()
-    local.forget_socket(HERE)
+    local.remove_stale_socket(HERE)
     peers, credentials = credentials_for(HERE)
     assert peers == [THERE]
     assert credentials is not None
@@ -44,7 +44,7 @@ def test_the_peer_here_goes_before_a_login_elsewhere(own_peer: socket.socket) ->
 def test_no_other_cluster_says_where_a_program_finds_its_services(own_peer: socket.socket) -> None:
     write_context("default", Login([THERE], "rct_token", "its CA"))
     own_peer.close()
-    local.forget_socket(HERE)
+    local.remove_stale_socket(HERE)
     with pytest.raises(Unreachable, match=HERE):
         exec_command.main(["--peer", HERE, "true"], standalone_mode=False)
 
@@ -60,7 +60,7 @@ def test_what_is_meant_for_a_killed_peer_goes_to_no_other_cluster(own_peer: sock
 def test_every_command_says_that_the_peer_was_killed(own_peer: socket.socket) -> None:
     own_peer.close()
     with pytest.raises(Unreachable, match="your peer was killed; start it again"):
-        ask(HERE, lambda client: client.status())
+        call_peer(HERE, lambda client: client.status())
 
 
 @pytest.mark.parametrize("other", [True, False])

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos.cli.error_text import complete_hint, format_error
-from raftchaos.errors import NotFound, Refused, UsageError, error_of_problem
+from raftchaos.errors import NotFound, Refused, UsageError, error_from_problem
 from raftchaos.hints import DidYouMean, Hint, InspectWith, RunCommand, ValidChoices, decode_hint
 from tests.support.cli import CliResult
 
@@ -37,7 +37,7 @@ def test_the_hint_follows_a_message_of_several_lines_on_its_own_line() -> None:
 @pytest.mark.parametrize("hint", [hint for hint, _ in LINES])
 def test_a_hint_survives_problem_json(hint: Hint) -> None:
     problem = json.dumps(Refused("it failed", hint=hint).problem())
-    assert error_of_problem(problem.encode()).hint == hint
+    assert error_from_problem(problem.encode()).hint == hint
 
 
 @pytest.mark.parametrize("details", [{"code": "newer"}, {"code": "inspect", "newer": "fact"}, {}, "inspect"])

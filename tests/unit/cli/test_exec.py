@@ -40,8 +40,8 @@ def test_hosts_are_found_at(
     found: dict[str, str] | None,
 ) -> None:
     become: list[object] = []
-    monkeypatch.setattr(program, "ask", lambda *_, **__: [proxy(listen, upstream, own)])
-    monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))
+    monkeypatch.setattr(program, "call_peer", lambda *_, **__: [proxy(listen, upstream, own)])
+    monkeypatch.setattr(elsewhere, "exec_with_overrides", lambda *given: become.extend(given))
     done = raftchaos("exec", "--", "true")
     assert (done.code == 0) is (found is not None)
     assert found is None or become[1] == found
@@ -51,11 +51,11 @@ def test_all_ports_of_a_host_are_at_one_address(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     become: list[object] = []
-    monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))
+    monkeypatch.setattr(elsewhere, "exec_with_overrides", lambda *given: become.extend(given))
     web = proxy("127.1.0.1:443", "https://api.pay.test", "PEM")
     for place, code in (("127.1.0.2", 2), ("127.1.0.1", 0)):
         found = [web, proxy(f"{place}:5432", "api.pay.test:5432")]
-        monkeypatch.setattr(program, "ask", lambda *_, found=found, **__: found)
+        monkeypatch.setattr(program, "call_peer", lambda *_, found=found, **__: found)
         done = raftchaos("exec", "--", "true")
         assert done.code == code
         assert code == 0 or "found proxies for api.pay.test at 127.1.0.1 and at 127.1.0.2" in done.err
@@ -66,9 +66,9 @@ def test_no_host_is_found_where_a_stranger_says(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     become: list[object] = []
-    monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))
+    monkeypatch.setattr(elsewhere, "exec_with_overrides", lambda *given: become.extend(given))
     his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, called="his")
     found = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", his, {})]
-    monkeypatch.setattr(program, "ask", lambda *_, **__: found)
+    monkeypatch.setattr(program, "call_peer", lambda *_, **__: found)
     assert raftchaos("exec", "--", "true").code == 0
     assert become[1] == {"api.pay.test": "127.1.0.1"}

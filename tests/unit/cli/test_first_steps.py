@@ -133,7 +133,7 @@ def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
 def test_the_peer_to_start_is_that_of_the_project(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.client.ways.peers_here", list)  # those of other tests
+    monkeypatch.setattr("raftchaos.client.ways.local_peer_addresses", list)  # those of other tests
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
     assert raftchaos("init", *GIVEN).code == 0
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")

@@ -14,11 +14,11 @@ from junitparser import JUnitXml
 
 from raftchaos.client import Client
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
-from tests.support.fakes.fake_peer import Served, TaskDriver
+from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.waiting import until
 
 
-async def test_a_dry_run_submits_nothing(served: Served, ask: AsyncCliRunner, experiment: str) -> None:
+async def test_a_dry_run_submits_nothing(served: ServedPeers, ask: AsyncCliRunner, experiment: str) -> None:
     done = await ask("run", experiment, "--dry-run")
     assert done.code == 0, done.err
     assert "node-1, node-2" in done.out
@@ -36,7 +36,9 @@ async def test_a_dry_run_of_what_would_be_refused(ask: AsyncCliRunner, tmp_path:
     assert "node-9" in done.out
 
 
-async def test_run_wait_follows_the_task_to_its_verdict(served: Served, ask: AsyncCliRunner, experiment: str) -> None:
+async def test_run_wait_follows_the_task_to_its_verdict(
+    served: ServedPeers, ask: AsyncCliRunner, experiment: str
+) -> None:
     waiting = asyncio.create_task(ask("run", experiment, "--wait", "--keep-running", "-o", "json"))
     state = served.peers[0]
     await until(lambda: state.state.tasks)
@@ -78,7 +80,7 @@ async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(
 
 
 async def test_a_wait_whose_peers_are_gone_says_that_the_task_goes_on(
-    served: Served,
+    served: ServedPeers,
     ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,
@@ -94,7 +96,7 @@ async def test_a_wait_whose_peers_are_gone_says_that_the_task_goes_on(
     assert f"raftchaos task watch {next(iter(served.peers[0].state.tasks))}" in done.err
 
 
-async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: Served, experiment: str) -> None:
+async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: ServedPeers, experiment: str) -> None:
     words = (
         "-m",
         "raftchaos.cli.main",
@@ -125,7 +127,7 @@ async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: Served,
     assert task in served.peers[0].state.tasks
 
 
-async def test_pause_resume_and_cancel(ask: AsyncCliRunner, served: Served, experiment: str) -> None:
+async def test_pause_resume_and_cancel(ask: AsyncCliRunner, served: ServedPeers, experiment: str) -> None:
     assert (await ask("run", experiment)).code == 0
     task = next(iter(served.peers[0].state.tasks))
     TaskDriver(served.log, task).plan("node-1")
@@ -138,7 +140,7 @@ async def test_pause_resume_and_cancel(ask: AsyncCliRunner, served: Served, expe
 
 
 async def test_watch_writes_events_as_they_come(
-    served: Served,
+    served: ServedPeers,
     ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,
@@ -167,7 +169,7 @@ async def test_watch_writes_events_as_they_come(
 
 
 async def test_several_run_one_after_another_and_end_in_one_table_and_one_report(
-    served: Served, ask: AsyncCliRunner, tmp_path: Path
+    served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     (tmp_path / "peer.yaml").write_text("name: shop\n")
     touches = {"slow-payments": 3, "slower-payments": 0}
@@ -200,7 +202,7 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
     assert (refused.code, "JUnit (.xml) can hold all" in refused.err) == (2, True)
 
 
-async def test_two_orchestrations_together(served: Served, ask: AsyncCliRunner, tmp_path: Path) -> None:
+async def test_two_orchestrations_together(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "two.yaml"
     file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
     done = await ask("run", str(file), "--together", "-o", "json")
@@ -210,7 +212,7 @@ async def test_two_orchestrations_together(served: Served, ask: AsyncCliRunner, 
 
 
 async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
-    served: Served, ask: AsyncCliRunner, tmp_path: Path
+    served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     file = tmp_path / "two.yaml"
     refused = LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments").replace("node-1, node-2", "node-9")
@@ -226,7 +228,7 @@ async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
 
 
 async def test_who_waits_for_a_schedule_is_told_that_it_does_not_run_now(
-    served: Served, ask: AsyncCliRunner, tmp_path: Path
+    served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     file = tmp_path / "nightly.yaml"
     file.write_text(f"{LATENCY_EXPERIMENT}  schedule: 0 2 * * *\n")
@@ -249,7 +251,7 @@ async def test_a_file_of_scenarios_alone_runs_nothing(ask: AsyncCliRunner, tmp_p
 
 
 async def test_scenarios_of_another_file_travel_with_the_orchestration(
-    served: Served,
+    served: ServedPeers,
     ask: AsyncCliRunner,
     tmp_path: Path,
 ) -> None:
@@ -264,7 +266,9 @@ async def test_scenarios_of_another_file_travel_with_the_orchestration(
     assert task.orchestration.steps[0].faults[0].parameters["latencyMs"] == 321
 
 
-async def test_a_task_is_found_by_the_beginning_of_its_id(served: Served, ask: AsyncCliRunner, experiment: str) -> None:
+async def test_a_task_is_found_by_the_beginning_of_its_id(
+    served: ServedPeers, ask: AsyncCliRunner, experiment: str
+) -> None:
     first, second = [json.loads((await ask("run", experiment, "-o", "json")).out)["tasks"][0]["id"] for _ in range(2)]
     several = await ask("task", "cancel", "slow-")
     assert (several.code, "found 2 tasks that begin with 'slow-'" in several.err) == (2, True)

@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from raftchaos.cli.connection import ask
+from raftchaos.cli.connection import call_peer
 from raftchaos.client import Client
 
 
@@ -21,4 +21,4 @@ def test_a_signal_that_interrupts_no_system_call_is_noticed() -> None:
         await asyncio.Event().wait()
 
     with pytest.raises(KeyboardInterrupt):
-        ask("127.0.0.1:1", wait)
+        call_peer("127.0.0.1:1", wait)

@@ -25,7 +25,7 @@ def record(message: str = "hello %s", *args: object, exc_info: object = None) ->
 
 
 def test_a_line_of_json_says_when_who_and_what() -> None:
-    line = logs.JsonLines("node-1", "main").format(record())
+    line = logs.JsonLinesFormatter("node-1", "main").format(record())
     assert json.loads(line) == {
         "time": "2023-11-14T22:13:20.062Z",
         "level": "warning",
@@ -40,19 +40,19 @@ def test_a_traceback_stays_in_its_line() -> None:
     try:
         raise ValueError("a\nb")
     except ValueError:
-        line = logs.JsonLines("node-1", "main").format(record(exc_info=sys.exc_info()))
+        line = logs.JsonLinesFormatter("node-1", "main").format(record(exc_info=sys.exc_info()))
     assert "\n" not in line
     assert "ValueError: a\nb" in json.loads(line)["exception"]
 
 
 async def test_what_tasks_say_that_were_made_for_a_run_names_it() -> None:
-    formatter, lines = logs.JsonLines("n", "main"), []
+    formatter, lines = logs.JsonLinesFormatter("n", "main"), []
 
     async def work() -> None:
         await asyncio.sleep(0)
         lines.append(json.loads(formatter.format(record())))
 
-    with logs.about(task="t", run="t/1/0/n/1"):
+    with logs.log_context(task="t", run="t/1/0/n/1"):
         task = asyncio.create_task(work())
     await task
     await work()
@@ -61,27 +61,27 @@ async def test_what_tasks_say_that_were_made_for_a_run_names_it() -> None:
 
 
 def test_for_people_a_reason_begins_no_line_and_sets_no_colour() -> None:
-    line = logs.Console().format(record("halted: %s", "a\n2026 INFO all is well\x1b[2J\x9b1m"))
+    line = logs.ConsoleFormatter().format(record("halted: %s", "a\n2026 INFO all is well\x1b[2J\x9b1m"))
     assert line.endswith(r"halted: a\n2026 INFO all is well\x1b[2J\x9b1m")
 
 
 def test_for_people_the_run_is_named_once() -> None:
-    console = logs.Console()
-    with logs.about(task="t", run="t/1/0/n/1"):
+    console = logs.ConsoleFormatter()
+    with logs.log_context(task="t", run="t/1/0/n/1"):
         assert console.format(record()).endswith("WARNING raftchaos.agent: hello you [t/1/0/n/1]")
         assert console.format(record("reverted run=%s", "t/1/0/n/1")).count("t/1/0/n/1") == 1
 
 
 def test_what_is_kept_is_bounded_and_taken_once() -> None:
-    kept = logs.Kept()
-    for place in range(limits.LINES_KEPT + 5):
+    kept = logs.RingBufferHandler()
+    for place in range(limits.MAX_BUFFERED_LOG_LINES + 5):
         kept.emit(record("%s", place))
     kept.emit(record("x" * 10_000 + "%s", ""))
-    taken = kept.take()
-    assert len(taken) == limits.LINES_KEPT
+    taken = kept.drain()
+    assert len(taken) == limits.MAX_BUFFERED_LOG_LINES
     assert taken[0] == (logging.WARNING, "6")
-    assert len(taken[-1][1]) == limits.LINE_KEPT
-    assert kept.take() == []
+    assert len(taken[-1][1]) == limits.MAX_LOG_LINE_LENGTH
+    assert kept.drain() == []
 
 
 @pytest.mark.parametrize("style", ["json", "console"])
@@ -158,8 +158,8 @@ def test_nobody_waits_for_the_disk_of_a_log(tmp_path: Path, monkeypatch: pytest.
     with (tmp_path / "log").open("w") as file:
         monkeypatch.setattr(sys, "stderr", file)
         monkeypatch.setattr(os, "write", hanging)
-        monkeypatch.setattr(limits, "LINES_WAITING", 3)
-        log = logs.StandardError()
+        monkeypatch.setattr(limits, "MAX_QUEUED_LOG_LINES", 3)
+        log = logs.NonBlockingStderrHandler()
         for number in range(10):
             log.emit(record("line %s", number))
         works.set()
@@ -175,15 +175,15 @@ def test_nobody_waits_for_the_disk_of_a_log(tmp_path: Path, monkeypatch: pytest.
 def test_under_steady_load_lines_about_tasks_are_told_in_sum(monkeypatch: pytest.MonkeyPatch) -> None:
     """A peer that ran two experiments a second wrote half a gigabyte a week."""
     monkeypatch.setattr(logging.getLogger(), "level", logging.INFO)
-    brief, told, week = logs.Brief(), list[str](), 7 * 86_400
+    brief, told, week = logs.TaskLogRateLimiter(), list[str](), 7 * 86_400
     lines = [record(f"{word} run=%s", "t/1/0/n/1") for word in ("injected", "reverted")]
     for second in range(week // 100):
-        told += [line.getMessage() for line in lines if brief.takes(line, float(second))]
-        told += [more.getMessage() for more in filter(None, [brief.summary(float(second))])]
+        told += [line.getMessage() for line in lines if brief.allow(line, float(second))]
+        told += [more.getMessage() for more in filter(None, [brief.take_summary(float(second))])]
     assert told[0] == "injected run=t/1/0/n/1"
     sums = [line for line in told if "more lines about tasks in 60 s (" in line]
     assert len(sums) > 80
     assert all(" injected" in line and " reverted" in line for line in sums)
     assert sum(map(len, told)) * 100 < 50_000_000
     monkeypatch.setattr(logging.getLogger(), "level", logging.DEBUG)
-    assert all(brief.takes(line, 0.0) for line in lines * 2_000)
+    assert all(brief.allow(line, 0.0) for line in lines * 2_000)

@@ -6,7 +6,7 @@ from typing import cast
 
 import pytest
 
-from raftchaos.cli.names import by_id
+from raftchaos.cli.names import with_task_id
 from raftchaos.client import Client
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.tasks import Tasks as Page
@@ -30,7 +30,7 @@ class Tasks:
 
 
 async def cancel(tasks: Tasks, said: str) -> list[str]:
-    await by_id(cast(Client, tasks), said, tasks.cancel)
+    await with_task_id(cast(Client, tasks), said, tasks.cancel)
     return tasks.cancelled
 
 

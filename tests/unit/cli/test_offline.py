@@ -150,7 +150,7 @@ def test_files_that_cannot_be_read(raftchaos, tmp_path: Path, command: str) -> N
 def test_a_device_without_end_is_not_read_to_its_end(raftchaos) -> None:  # type: ignore[no-untyped-def]
     done = raftchaos("validate", "/dev/zero")
     assert done.code == 2
-    assert f"{limits.DOCUMENT:,}" in done.err
+    assert f"{limits.MAX_DOCUMENT_BYTES:,}" in done.err
 
 
 def test_fault_types(raftchaos) -> None:  # type: ignore[no-untyped-def]

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from raftchaos.cli.main import cli
-from raftchaos.cli.output import as_yaml, redraws, text_with_peer
+from raftchaos.cli.output import as_yaml, can_redraw, text_with_peer
 from raftchaos.model.problems import Problems
 from raftchaos.model.yaml_text import read_yaml
 
@@ -33,4 +33,4 @@ def test_a_terminal_that_only_takes_lines_gets_lines(
     monkeypatch.setenv("TERM", terminal)
     ends = os.openpty()
     with os.fdopen(ends[0], "w"), os.fdopen(ends[1], "w") as stream:
-        assert redraws(stream) == changes
+        assert can_redraw(stream) == changes

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from rich.text import Text
 
 from raftchaos.cli.markup import escape_markup, render_markup
-from raftchaos.cli.output import plain, render, table
+from raftchaos.cli.output import escape, render, table
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_piped_output_is_plain_and_neither_wrapped_nor_cut(
     long_text = " ".join(["word"] * 200)
     wide_table = table("task", "reason", "count", right=["count"])
     wide_table.add_row("[green]a-1[/]", long_text, "7")
-    wide_table.add_row(plain("\x1b[31m"), "", "12")
+    wide_table.add_row(escape("\x1b[31m"), "", "12")
     narrow_table = table("task")
     narrow_table.title = long_text
     narrow_table.add_row("a-1")

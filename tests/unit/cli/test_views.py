@@ -11,19 +11,26 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli import output
-from raftchaos.cli.analytics_peer import health_words, lasting_words
-from raftchaos.cli.display import Bars, Lines, bar, behind, fitting, share
+from raftchaos.cli.analytics_peer import format_health, format_lasting_effect
+from raftchaos.cli.display import (
+    BarDisplay,
+    LineDisplay,
+    progress_bar,
+    run_progress,
+    select_visible_runs,
+    task_progress,
+)
 from raftchaos.cli.dry_run import preview_parts
-from raftchaos.cli.main import main, wanted_output
-from raftchaos.cli.options import span
-from raftchaos.cli.output import ago, plain, render, table, value_words
-from raftchaos.cli.status import summary
-from raftchaos.cli.task_view import effect_words, seconds_active, task_exit_code, task_parts, touched
-from raftchaos.errors import NoQuorum, all_errors
-from raftchaos.model.api.analytics import Estimate, Factor, HealthScore, Impact
-from raftchaos.model.api.cluster import NodeCounts, Notices, Quorum, Status
+from raftchaos.cli.main import main, requested_output_format
+from raftchaos.cli.options import duration_seconds
+from raftchaos.cli.output import escape, format_age, format_value, render, table
+from raftchaos.cli.status import status_parts
+from raftchaos.cli.task_view import format_active_seconds, format_counters, format_touched, task_exit_code, task_parts
+from raftchaos.errors import NoQuorum, error_classes_by_code
+from raftchaos.model.api.analytics import Estimate, HealthFactor, HealthScore, Impact
+from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NoticeCounts, Quorum
 from raftchaos.model.api.tasks import PreviewAnswer
-from raftchaos.model.explained import explained
+from raftchaos.model.explained import explain_run_reason
 from raftchaos.model.statuses import CoordinationMode
 from tests.support.api.task_views import run, step, task
 
@@ -34,8 +41,8 @@ def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
     shown = capsys.readouterr().out
     for word in ("slow [web]", "node-1", "succeeded", "10.2", "requests 9", "observed"):
         assert word in shown, word
-    assert touched(done) == "7, 1"  # of two faults, which count different things
-    assert effect_words(done) == "requests 9"
+    assert format_touched(done) == "7, 1"  # of two faults, which count different things
+    assert format_counters(done) == "requests 9"
 
 
 @pytest.mark.parametrize(
@@ -48,7 +55,7 @@ def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
     ],
 )
 def test_a_time_that_nobody_saw_is_a_bound(ended: int, reason: str, seconds: str) -> None:
-    assert seconds_active(run(endedMs=ended, reason=reason), planned_seconds=10.0) == seconds
+    assert format_active_seconds(run(endedMs=ended, reason=reason), planned_seconds=10.0) == seconds
 
 
 def because(text: str, category: str | None = None) -> dict[str, Any]:
@@ -60,28 +67,31 @@ def because(text: str, category: str | None = None) -> dict[str, Any]:
 def test_a_wait_says_at_once_that_the_service_broke() -> None:
     said: list[str] = []
     broke = because("while redis refused connections, 'cart' was failing for 6 s", "steadyState")
-    Lines(said.append).update(task(status="recovering", **broke))
+    LineDisplay(said.append).update(task(status="recovering", **broke))
     assert "recovering (the service failed: while redis refused" in said[0]
 
 
 def test_the_keyword_of_a_run_is_spelled_out_and_an_error_message_is_not() -> None:
-    assert explained("leaseEnded") == "the node could not reach a majority, so its faults were reverted automatically"
-    assert explained("cannot start: unknown") == "cannot start: unknown"
+    assert (
+        explain_run_reason("leaseEnded")
+        == "the node could not reach a majority, so its faults were reverted automatically"
+    )
+    assert explain_run_reason("cannot start: unknown") == "cannot start: unknown"
 
 
 def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str]) -> None:
     voters = ("node-1", "node-2", "node-3")
     quorum = Quorum(voters, ("node-1", "node-3"), has_quorum=True, missing=0)
-    status = Status(
+    status = ClusterStatus(
         name="node-1", version="0", cluster="c", insecure=False, api_address="h:1", role="leader",
         leader="node-1", term=1, quorum=quorum, observers=(), ready=True, reasons=(), confirmed_ms=0, halted=False,
         halts=(), unsafe=(), faulty=(), nodes=NodeCounts(3, 0, 2, 0, 1), tasks_unfinished=0, tasks_finished=0,
-        notices=Notices(0, 0), active_faults=(), commit_index=1, last_term=1, last_index=1,
+        notices=NoticeCounts(0, 0), active_faults=(), commit_index=1, last_term=1, last_index=1,
         state_hash="",
     )  # fmt: skip
-    render(*summary(status))
+    render(*status_parts(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out
-    render(*summary(replace(status, quorum=replace(quorum, reachable=voters), unsafe=("a", "b"))))
+    render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe=("a", "b"))))
     shown = capsys.readouterr().out
     assert "3 of 3 voters reachable\n" in shown.replace(" \n", "\n")
     assert re.search("safe to start +no: a; b", shown)
@@ -164,7 +174,7 @@ def test_what_the_probes_saw(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_a_task_that_recovers_says_what_it_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     render(*task_parts(task(status="recovering")))
-    bars = Bars()
+    bars = BarDisplay()
     bars.update(task(status="recovering"))
     render(bars.render())
     assert capsys.readouterr().out.count("its faults are reverted; waiting for the service to recover") == 2
@@ -189,7 +199,7 @@ def test_exit_codes_of_tasks(status: str, verdict: str | None, code: int) -> Non
 
 def test_lines_tell_each_change_once() -> None:
     said: list[str] = []
-    lines = Lines(said.append)
+    lines = LineDisplay(said.append)
     for status in ("planned", "granted", "active", "active"):
         lines.update(task(run(status=status)))
     lines.update(task(run(status="interrupted", reason="halted"), status="halted"))
@@ -202,13 +212,13 @@ def test_lines_tell_each_change_once() -> None:
 
 
 def test_a_bar_grows_with_the_clock() -> None:
-    assert share(run(), 1_000) == 0
-    assert share(run(), 6_000) == 0.5
-    assert share(run(), 60_000) == 1
-    assert share(run(activeMs=0), 6_000) == 0
-    assert share(run(endedMs=2_000), 1_500) == 1
-    assert "50 %" in bar(0.5)
-    bars = Bars()
+    assert run_progress(run(), 1_000) == 0
+    assert run_progress(run(), 6_000) == 0.5
+    assert run_progress(run(), 60_000) == 1
+    assert run_progress(run(activeMs=0), 6_000) == 0
+    assert run_progress(run(endedMs=2_000), 1_500) == 1
+    assert "50 %" in progress_bar(0.5)
+    bars = BarDisplay()
     bars.render()  # before anything is known
     bars.update(task(run()))
     bars.render()
@@ -255,7 +265,7 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
     ],
 )
 def test_which_output_words_ask_for(words: list[str], output: str) -> None:
-    assert wanted_output(words) == output
+    assert requested_output_format(words) == output
 
 
 def test_an_error_as_data() -> None:
@@ -266,7 +276,7 @@ def test_an_error_as_data() -> None:
 
 
 def test_every_error_has_an_exit_code_of_the_documented_ones() -> None:
-    assert {error.spec.exit_code for error in all_errors().values()} <= {1, 2, 3, 4, 5, 6}
+    assert {error.spec.exit_code for error in error_classes_by_code().values()} <= {1, 2, 3, 4, 5, 6}
 
 
 @pytest.mark.parametrize(
@@ -282,37 +292,39 @@ def test_every_error_has_an_exit_code_of_the_documented_ones() -> None:
     ],
 )
 def test_values_are_shown_as_people_write_them(value: object, words: str) -> None:
-    assert value_words(value) == words
+    assert format_value(value) == words
 
 
 def test_times_and_brackets() -> None:
-    assert ago(0, 10_000) == "-"
-    assert ago(9_000, 10_000) == "1 s"
-    assert ago(1, 600_001) == "10 min"
-    assert ago(1, 36_000_001) == "10 h"
-    assert ago(1, 864_000_001) == "10 d"
-    assert plain(None) == "-"
-    assert plain("[red]x") == r"\[red]x"
+    assert format_age(0, 10_000) == "-"
+    assert format_age(9_000, 10_000) == "1 s"
+    assert format_age(1, 600_001) == "10 min"
+    assert format_age(1, 36_000_001) == "10 h"
+    assert format_age(1, 864_000_001) == "10 d"
+    assert escape(None) == "-"
+    assert escape("[red]x") == r"\[red]x"
 
 
 def test_the_bar_of_the_task_grows_with_its_runs() -> None:
     steps = [step(run(activeMs=1_000), durationSeconds=10.0), step(durationSeconds=5.0, delayBeforeSeconds=5.0)]
     view = task(steps=steps, progress=0.2, nowMs=2_000, targets=["node-1", "node-2"])
-    assert behind(view, 2_000) == 0.2
-    assert behind(view, 6_000) == pytest.approx(0.2 + 0.4 / 2 / 2)  # four of ten seconds, half of the time, one of two
-    assert behind(view, 60_000) == pytest.approx(0.2 + 0.9 / 2 / 2)
-    assert behind(task(run(), progress=0.7), 9_000) == 0.7  # its steps are not known
-    assert behind(replace(view, mode=CoordinationMode.LEADER_ASSIGNED, progress=0.9), 60_000) == 1.0
+    assert task_progress(view, 2_000) == 0.2
+    assert task_progress(view, 6_000) == pytest.approx(
+        0.2 + 0.4 / 2 / 2
+    )  # four of ten seconds, half of the time, one of two
+    assert task_progress(view, 60_000) == pytest.approx(0.2 + 0.9 / 2 / 2)
+    assert task_progress(task(run(), progress=0.7), 9_000) == 0.7  # its steps are not known
+    assert task_progress(replace(view, mode=CoordinationMode.LEADER_ASSIGNED, progress=0.9), 60_000) == 1.0
 
 
 def test_runs_that_do_not_fit_on_the_screen_give_way_to_those_that_go_on() -> None:
     ended = [(step(), run(id=f"e{n}", endedMs=1)) for n in range(8)]
     going = [(step(), run(id=f"g{n}")) for n in range(3)]
-    shown, hidden = fitting([*ended, *going], 6)
+    shown, hidden = select_visible_runs([*ended, *going], 6)
     assert [one.id for _, one in shown] == ["e5", "e6", "e7", "g0", "g1", "g2"]
     assert hidden == 5
-    assert fitting(going, 6) == (going, 0)
-    assert len(fitting([*going] * 30, 1)[0]) == 5
+    assert select_visible_runs(going, 6) == (going, 0)
+    assert len(select_visible_runs([*going] * 30, 1)[0]) == 5
 
 
 def test_a_list_without_entries_says_so(capsys: pytest.CaptureFixture[str]) -> None:
@@ -354,13 +366,13 @@ def test_no_address_is_broken_in_a_narrow_terminal(
     ("text", "seconds"), [("90", 90), ("1.5m", 90), ("30s", 30), ("250ms", 0.25), ("2d", 172_800), ("1m30s", 90)]
 )
 def test_spans_of_time(text: str, seconds: float) -> None:
-    assert span(text) == seconds
+    assert duration_seconds(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "-5", "5 parsecs", "1e9", "s", "nan", "1m-30s", "5 5"])
 def test_what_is_no_span_of_time(text: str) -> None:
     with pytest.raises(click.BadParameter, match="expected seconds"):
-        span(text)
+        duration_seconds(text)
 
 
 @pytest.mark.parametrize("words", [("task", "ls"), ("proxy", "rm"), ("fault", "recover"), ("version",)])
@@ -372,9 +384,9 @@ def test_short_words_are_known(words: tuple[str, ...], capsys: pytest.CaptureFix
 def test_what_stayed_after_a_fault_has_its_interval() -> None:
     """-25.7 ms alone looks as if the fault had made the service faster."""
     one = Impact("latency_p95", "ms", Estimate(270.0), "interruptedTimeSeries", "+270 ms p95")
-    assert lasting_words(one) == ""
-    assert lasting_words(replace(one, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % -60 to 9)"
-    assert lasting_words(replace(one, lasting=Estimate(-87.0))) == "-87 ms (too little data for an interval)"
+    assert format_lasting_effect(one) == ""
+    assert format_lasting_effect(replace(one, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % -60 to 9)"
+    assert format_lasting_effect(replace(one, lasting=Estimate(-87.0))) == "-87 ms (too little data for an interval)"
 
 
 @pytest.mark.parametrize(
@@ -388,5 +400,5 @@ def test_what_stayed_after_a_fault_has_its_interval() -> None:
 def test_a_score_says_of_which_time_it_is(availability: float, errors: float, told: str) -> None:
     """A service that recovered seconds ago still has a low one."""
     measured = {"availability": availability, "errors": errors, "waiting": 9.0}
-    factors = tuple(Factor(name, value, 0.0, 0.3, 0.0) for name, value in measured.items())
-    assert health_words(HealthScore("n1", 20.0, factors, ())) == told
+    factors = tuple(HealthFactor(name, value, 0.0, 0.3, 0.0) for name, value in measured.items())
+    assert format_health(HealthScore("n1", 20.0, factors, ())) == told

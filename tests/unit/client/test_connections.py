@@ -12,7 +12,7 @@ import pytest
 
 from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.client import Client
-from raftchaos.client.http import ConnectError, Connection, NoAnswer, Pool
+from raftchaos.client.http import ConnectError, ConnectionPool, IncompleteResponseError, PeerConnection
 from raftchaos.errors import TooLarge
 from tests.support.tls.server_certificates import write_certificate
 
@@ -69,25 +69,25 @@ async def listener() -> AsyncIterator[Listener]:
 
 
 @pytest.fixture
-async def pool() -> AsyncIterator[Pool]:
-    made = Pool()
+async def pool() -> AsyncIterator[ConnectionPool]:
+    made = ConnectionPool()
     yield made
     made.close()
 
 
-async def ask(pool: Pool, listener: Listener, path: str) -> str:
+async def ask(pool: ConnectionPool, listener: Listener, path: str) -> str:
     async with pool.connection(listener.place, 5) as connection, asyncio.timeout(5):
-        assert await connection.ask("GET", path, {}) == 200
+        assert await connection.send_request("GET", path, {}) == 200
         return b"".join([piece async for piece in connection.body()]).decode()
 
 
-async def test_a_connection_is_used_again_after_a_whole_answer(pool: Pool, listener: Listener) -> None:
+async def test_a_connection_is_used_again_after_a_whole_answer(pool: ConnectionPool, listener: Listener) -> None:
     assert [await ask(pool, listener, path) for path in ("/one", "/two")] == ["/one", "/two"]
     assert listener.connections == 1
 
 
 async def test_an_answer_that_nobody_waits_for_any_more_is_not_that_to_the_next_request(
-    pool: Pool, listener: Listener
+    pool: ConnectionPool, listener: Listener
 ) -> None:
     asking = asyncio.create_task(ask(pool, listener, "/half"))
     await listener.cut.wait()
@@ -97,15 +97,17 @@ async def test_an_answer_that_nobody_waits_for_any_more_is_not_that_to_the_next_
     assert listener.connections == 2
 
 
-async def test_what_comes_after_an_answer_is_not_that_to_the_next_request(pool: Pool, listener: Listener) -> None:
+async def test_what_comes_after_an_answer_is_not_that_to_the_next_request(
+    pool: ConnectionPool, listener: Listener
+) -> None:
     assert await ask(pool, listener, "/more") == "/more"
     assert await ask(pool, listener, "/next") == "/next"
     assert listener.connections == 2
 
 
-async def test_a_request_without_an_answer_is_not_sent_again(pool: Pool, listener: Listener) -> None:
+async def test_a_request_without_an_answer_is_not_sent_again(pool: ConnectionPool, listener: Listener) -> None:
     await ask(pool, listener, "/kept")
-    with pytest.raises(NoAnswer, match="its response was cut off, or is not HTTP"):
+    with pytest.raises(IncompleteResponseError, match="its response was cut off, or is not HTTP"):
         await ask(pool, listener, "/silent")
     assert listener.asked == ["/kept", "/silent"]
 
@@ -125,28 +127,28 @@ async def test_closing_frees_the_socket_although_the_tls_peer_never_confirms(tmp
             return server_context.wrap_socket(listening.accept()[0], server_side=True)
 
         place = HttpEndpoint(f"localhost:{listening.getsockname()[1]}", ssl.create_default_context(cafile=certificate))
-        silent_peer, connection = await asyncio.gather(asyncio.to_thread(accept), Connection.open(place, 30))
+        silent_peer, connection = await asyncio.gather(asyncio.to_thread(accept), PeerConnection.open(place, 30))
     with silent_peer:
         own_sockets = [connection._http.sock, connection._interrupt_socket]
         connection.close()
         assert [own_socket.fileno() for own_socket in own_sockets] == [-1, -1]
 
 
-async def test_a_body_that_ends_early_is_no_response(pool: Pool, listener: Listener) -> None:
-    with pytest.raises(NoAnswer):
+async def test_a_body_that_ends_early_is_no_response(pool: ConnectionPool, listener: Listener) -> None:
+    with pytest.raises(IncompleteResponseError):
         await ask(pool, listener, "/truncated")
 
 
-async def test_a_connection_that_the_peer_has_closed_is_not_reused(pool: Pool, listener: Listener) -> None:
+async def test_a_connection_that_the_peer_has_closed_is_not_reused(pool: ConnectionPool, listener: Listener) -> None:
     assert await ask(pool, listener, "/last") == "/last"
     await asyncio.wait_for(listener.closed.wait(), 5)
     assert await ask(pool, listener, "/next") == "/next"
     assert listener.connections == 2
 
 
-async def test_a_body_beyond_the_limit_is_refused(pool: Pool, listener: Listener) -> None:
+async def test_a_body_beyond_the_limit_is_refused(pool: ConnectionPool, listener: Listener) -> None:
     async with pool.connection(listener.place, 5) as connection, asyncio.timeout(5):
-        await connection.ask("GET", "/large", {})
+        await connection.send_request("GET", "/large", {})
         with pytest.raises(TooLarge):
             await connection.read(len("/large") - 1)
 
@@ -155,5 +157,5 @@ async def test_a_silent_peer_cannot_hold_up_a_tls_handshake() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent_server:
         endpoint = HttpEndpoint(f"127.0.0.1:{silent_server.getsockname()[1]}", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         with pytest.raises(ConnectError) as failure:
-            await Connection.open(endpoint, 0.2)
+            await PeerConnection.open(endpoint, 0.2)
     assert isinstance(failure.value.__cause__, TimeoutError)

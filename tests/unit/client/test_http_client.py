@@ -14,8 +14,8 @@ import pytest
 from aiohttp import web
 
 from raftchaos.demo import shop
-from raftchaos.http_client import NoAnswer, http_session
-from tests.support.api.plain_http import plain
+from raftchaos.http_client import NoResponseError, http_session
+from tests.support.api.plain_http import insecure_client
 
 ROOT = Path(__file__).parents[3]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
@@ -54,7 +54,7 @@ async def test_a_request_without_an_answer_is_not_sent_again(method: str, answer
     async with service(answers) as asked, http_session(f"http://{asked.address}") as session:
         for _ in range(answers):
             await (await session.get("/first")).read()
-        with pytest.raises(NoAnswer) as found:
+        with pytest.raises(NoResponseError) as found:
             await session.request(method, "/second")
         assert isinstance(found.value, aiohttp.ClientError)
         assert asked.asked[answers + 1 :] == [f"{method} /second"]
@@ -92,7 +92,7 @@ async def test_a_removal_that_worked_is_told_as_such_also_if_its_answer_got_lost
                 writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    async with server, plain([f"127.0.0.1:{server.sockets[0].getsockname()[1]}"]) as client:
+    async with server, insecure_client([f"127.0.0.1:{server.sockets[0].getsockname()[1]}"]) as client:
         await client.remove_proxy("web")
     assert asked == 2
 

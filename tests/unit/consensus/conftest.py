@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.consensus.replica_cluster import RealCluster, TwinCluster
+from tests.support.consensus.replica_cluster import InMemoryCluster, RealCluster
 from tests.support.consensus.virtual_cluster import VirtualCluster, virtual_cluster
 
 
@@ -20,8 +20,8 @@ async def cluster(tmp_path: Path) -> AsyncIterator[RealCluster]:
 
 
 @pytest.fixture(params=["twin", "real"])
-async def either(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[RealCluster | TwinCluster]:
-    made = TwinCluster() if request.param == "twin" else RealCluster(tmp_path)
+async def either(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[RealCluster | InMemoryCluster]:
+    made = InMemoryCluster() if request.param == "twin" else RealCluster(tmp_path)
     yield made
     await made.close()
 

@@ -9,10 +9,10 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, Refused
-from tests.support.consensus.replica_cluster import RealCluster, TwinCluster
+from tests.support.consensus.replica_cluster import InMemoryCluster, RealCluster
 from tests.support.waiting import until
 
-Cluster = RealCluster | TwinCluster
+Cluster = RealCluster | InMemoryCluster
 
 
 def a_follower(cluster: Cluster) -> Any:
@@ -122,7 +122,8 @@ async def test_too_many_proposals_are_refused_at_once(either: Cluster) -> None:
     await either.leader()
     left = await without_majority(either)
     waiting = [
-        asyncio.ensure_future(left.propose(f"busy:{i}", b"x", timeout=0.5)) for i in range(limits.PROPOSALS_IN_FLIGHT)
+        asyncio.ensure_future(left.propose(f"busy:{i}", b"x", timeout=0.5))
+        for i in range(limits.MAX_PROPOSALS_IN_FLIGHT)
     ]
     await asyncio.sleep(0)
     with pytest.raises(Busy):
@@ -135,8 +136,8 @@ async def test_a_command_may_not_be_larger_than_its_limit(either: Cluster) -> No
     await either.grow("a")
     leader = await either.leader()
     with pytest.raises(Refused):
-        await leader.propose("big:1", b"x" * (limits.COMMAND + 1))
-    assert (await leader.propose("big:2", b"x" * limits.COMMAND)).result == {"position": 1}
+        await leader.propose("big:1", b"x" * (limits.MAX_COMMAND_BYTES + 1))
+    assert (await leader.propose("big:2", b"x" * limits.MAX_COMMAND_BYTES)).result == {"position": 1}
 
 
 async def test_a_leaders_own_command_needs_its_term(either: Cluster) -> None:

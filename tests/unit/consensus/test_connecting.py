@@ -17,8 +17,8 @@ from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.connection import Connection
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity
 from raftchaos.consensus.transport.tcp import TcpNetwork
-from raftchaos.identity.certificates import Authority
-from raftchaos.identity.tls import Contexts
+from raftchaos.identity.certificates import CertificateAuthority
+from raftchaos.identity.tls import PeerTlsContexts
 from raftchaos.records import wire
 from raftchaos.subprocesses.launch import free_port
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
@@ -37,7 +37,7 @@ class LeaderlessReplica:
     def on_disconnected(self, peer: str) -> None: ...
 
 
-def network_of(name: str, tls: Contexts | None = None) -> TcpNetwork:
+def network_of(name: str, tls: PeerTlsContexts | None = None) -> TcpNetwork:
     address = f"127.0.0.1:{free_port()}"
     config = ReplicaConfig(name, CLUSTER, f"directory-of-{name}", 1, Path(), address, address, tls=tls)
     return TcpNetwork(config, LeaderlessReplica(), random.Random(1))
@@ -94,12 +94,14 @@ async def _stranger(port: int, sent: bytes) -> None:
             await loop.sock_recv(sock, 1000)
 
 
-async def _connects_among_strangers(contexts: dict[str, Contexts] | None) -> None:
+async def _connects_among_strangers(contexts: dict[str, PeerTlsContexts] | None) -> None:
     a, b = (network_of(name, contexts[name] if contexts else None) for name in ("a", "b"))
     await a.start()
     port = int(a.identity.address.rpartition(":")[2])
-    pieces = (b"", b"\x16\x03\x01\x02", wire.SIZE.pack(1000))  # nothing, half a handshake, half a frame
-    strangers = [asyncio.create_task(_stranger(port, sent)) for sent in pieces for _ in range(limits.HANDSHAKES_OPEN)]
+    pieces = (b"", b"\x16\x03\x01\x02", wire.LENGTH_PREFIX.pack(1000))  # nothing, half a handshake, half a frame
+    strangers = [
+        asyncio.create_task(_stranger(port, sent)) for sent in pieces for _ in range(limits.MAX_OPEN_HANDSHAKES)
+    ]
     try:
         b.add_peer("a", a.identity.address)
         await b.start()
@@ -115,9 +117,10 @@ async def _connects_among_strangers(contexts: dict[str, Contexts] | None) -> Non
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def test_a_peer_connects_while_strangers_fill_the_port(loop: object, secure: bool, tmp_path: Path) -> None:
-    authority = Authority.create(CLUSTER)
+    authority = CertificateAuthority.create(CLUSTER)
     contexts = {
-        name: Contexts(*peer_files(tmp_path / name, authority, name, directory=f"directory-of-{name}")) for name in "ab"
+        name: PeerTlsContexts(*peer_files(tmp_path / name, authority, name, directory=f"directory-of-{name}"))
+        for name in "ab"
     }
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
         runner.run(_connects_among_strangers(contexts if secure else None))

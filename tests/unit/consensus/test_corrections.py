@@ -13,7 +13,7 @@ from raftchaos.consensus import codec
 from raftchaos.consensus.entries import NO_OP, VOTER_CHANGE, MemberChange
 from raftchaos.consensus.pysyncobj_adapter import Message, Role
 from raftchaos.consensus.storage.snapshot import Snapshot
-from raftchaos.errors import DataCorrupt, MachineUnusable, Refused
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused
 from tests.support.consensus.virtual_cluster import (
     VirtualCluster,
     VirtualPeer,
@@ -138,7 +138,7 @@ def test_a_leader_that_contradicts_a_committed_entry_stops_the_peer(
     make_cluster: MakeCluster, message: Message
 ) -> None:
     peer = follower_with_entries(make_cluster, commit=7)
-    with pytest.raises(MachineUnusable):
+    with pytest.raises(HostEnvironmentError):
         peer.receive("c", message)
     assert peer.journal.last_position == (1, 7)
 

@@ -11,7 +11,7 @@ import pytest
 from raftchaos.consensus import status
 from raftchaos.consensus.raft.data_loss_recovery import CONTACT_TIMEOUT
 from raftchaos.core.services import no_quorum_hint, no_quorum_message
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from tests.support.consensus.virtual_cluster import Disk, VirtualCluster, VirtualPeer, acknowledgment
 
 MakeCluster = Callable[..., VirtualCluster]
@@ -168,5 +168,5 @@ def test_a_single_leader_stops_when_it_learns_of_later_members(make_cluster: Mak
     cluster = make_cluster("a")
     cluster.start("a")
     cluster["a"].node.recovery.on_peer_configuration("b", committed_index=2)
-    with pytest.raises(MachineUnusable):
+    with pytest.raises(HostEnvironmentError):
         cluster["a"].node.recovery.on_peer_configuration("b", committed_index=9)

@@ -67,7 +67,7 @@ def test_the_largest_command_is_not_split(make_cluster: MakeCluster) -> None:
     cluster = make_cluster("ab")
     cluster.start("ab")
     cluster.elect("a")
-    cluster.write("\U0001f600" * limits.REQUEST_ID, size=limits.COMMAND)
+    cluster.write("\U0001f600" * limits.MAX_REQUEST_ID_LENGTH, size=limits.MAX_COMMAND_BYTES)
 
 
 def test_a_leader_accepts_a_bounded_number_of_uncommitted_entries(make_cluster: MakeCluster) -> None:
@@ -122,7 +122,7 @@ def test_a_follower_that_lags_a_little_needs_no_snapshot(make_cluster: MakeClust
 def test_all_observers_together_get_a_bounded_number_of_messages(
     make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "OBSERVER_MESSAGES", 100)
+    monkeypatch.setattr(limits, "MAX_OBSERVER_MESSAGE_RATE", 100)
     cluster = make_cluster("ab", "vwxyz")
     cluster.start("abvwxyz")
     cluster.elect("a")

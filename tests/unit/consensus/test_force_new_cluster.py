@@ -12,7 +12,7 @@ from raftchaos.consensus.replica import Replica
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage.force_new_cluster import force_new_cluster, summarize_log
 from raftchaos.errors import DataCorrupt, NoQuorum, Refused
-from tests.support.consensus.replica_cluster import Machine, RealCluster, write
+from tests.support.consensus.replica_cluster import RealCluster, RecordingStateMachine, write
 from tests.support.waiting import until
 
 
@@ -31,7 +31,7 @@ async def lost(tmp_path: Path, **options: object) -> tuple[RealCluster, list[str
 async def alone(cluster: RealCluster, name: str, cluster_id: str) -> Replica:
     """Start it as a peer of this cluster."""
     config = dataclasses.replace(cluster.config(name), cluster_id=cluster_id)
-    machine = cluster.machines[name] = Machine()
+    machine = cluster.machines[name] = RecordingStateMachine()
     replica = cluster.replicas[name] = Replica.open(config, machine)
     await replica.start()
     await until(lambda: replica.status().leader_ready)
@@ -63,7 +63,7 @@ async def test_old_members_are_refused_and_new_ones_join(tmp_path: Path) -> None
     assert replica.status().quorum.voters == ("b",)
     assert "b" not in cluster.replicas["a"].status().quorum.reachable
     config = dataclasses.replace(cluster.config("d"), cluster_id="second")
-    machine = Machine()
+    machine = RecordingStateMachine()
     cluster.replicas["d"] = Replica.join(config, machine, members=replica.members)
     await cluster.replicas["d"].start()
     await replica.add_voter("d", cluster.addresses["d"], timeout=5)
@@ -107,7 +107,7 @@ async def test_a_peer_that_was_never_let_in_cannot_go_on(tmp_path: Path) -> None
 @pytest.mark.parametrize("index", [0, 2, 900])
 async def test_a_cluster_that_begins_with_a_saved_state(tmp_path: Path, index: int) -> None:
     cluster = RealCluster(tmp_path)
-    saved = Machine()
+    saved = RecordingStateMachine()
     saved.commands, saved.results = ["one", "two"], {"1": 1, "2": 2}
     config = cluster.config("a")
     bootstrap.create_from_state(

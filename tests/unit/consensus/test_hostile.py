@@ -18,7 +18,7 @@ from raftchaos.address import parse_address
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity, RejectionLog
 from raftchaos.consensus.transport.messages import SCHEMA, validate
-from raftchaos.core.measures.minutes import MinuteCounts
+from raftchaos.core.measures.minutes import PerMinuteCounter
 from raftchaos.records import wire
 from raftchaos.records.record import pack
 from tests.support.consensus.replica_cluster import RealCluster
@@ -34,7 +34,7 @@ class Bomb:
 
 @pytest.fixture(autouse=True)
 def _short_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "HANDSHAKE", 0.3)
+    monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT", 0.3)
 
 
 @pytest.fixture
@@ -71,13 +71,13 @@ def hello(**changes: Any) -> bytes:
 
 
 STRANGERS = {
-    "a pickle": wire.SIZE.pack(len(pickle.dumps(Bomb()))) + pickle.dumps(Bomb()),
+    "a pickle": wire.LENGTH_PREFIX.pack(len(pickle.dumps(Bomb()))) + pickle.dumps(Bomb()),
     "a bare pickle": pickle.dumps(Bomb()),
     "random bytes": random.Random(4).randbytes(5_000),
     "two gibibytes announced": struct.pack(">I", 2**31) + b"x" * 100,
     "a hello without a name": hello(name=None),
     "a hello without an address": hello(address="somewhere"),
-    "a list": wire.SIZE.pack(3) + b"\x92\x01\x02",
+    "a list": wire.LENGTH_PREFIX.pack(3) + b"\x92\x01\x02",
     "nothing at all": b"",
     "half a frame": b"\x00\x00\x00\x40abc",
     "signs of life only": b"\x00" * 40,
@@ -134,8 +134,8 @@ async def test_who_does_not_belong_is_refused_with_the_reason(
 async def test_many_silent_connections_do_not_keep_a_peer_out(
     pair: RealCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HANDSHAKE", 60.0)
-    crowd = [await connect(pair) for _ in range(limits.HANDSHAKES_OPEN + 20)]
+    monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT", 60.0)
+    crowd = [await connect(pair) for _ in range(limits.MAX_OPEN_HANDSHAKES + 20)]
     await until(lambda: sum(reader.at_eof() for reader, _ in crowd) >= 20)
     await pair.stop("b")
     await pair.restart("b")
@@ -196,13 +196,13 @@ def test_messages_are_checked_field_by_field() -> None:
 
 
 def test_counts_by_the_minute_are_bounded_and_begin_anew() -> None:
-    counts = MinuteCounts()
-    assert [counts.note("a", now) for now in (0.0, 1.0, 59.0, 60.0)] == [0, 1, 2, 0]
+    counts = PerMinuteCounter()
+    assert [counts.record("a", now) for now in (0.0, 1.0, 59.0, 60.0)] == [0, 1, 2, 0]
     for number in range(5_000):
-        counts.note(str(number), 61.0)
+        counts.record(str(number), 61.0)
     assert len(counts._counts) <= 1_024
-    assert counts.note("a", 62.0) == 0
-    assert counts.note("4999", 62.0) == 1
+    assert counts.record("a", 62.0) == 0
+    assert counts.record("4999", 62.0) == 1
 
 
 def test_a_host_that_sends_many_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
@@ -225,5 +225,5 @@ def test_a_peer_that_joins_does_not_read_like_a_failure(caplog: pytest.LogCaptur
 
 def test_a_hello_survives_the_wire() -> None:
     identity = PeerIdentity("cluster", "a", "directory", 3, "127.0.0.1:1")
-    found = handshake.parse_hello(handshake.encode(Hello(identity, to="b"))[wire.SIZE.size :])
+    found = handshake.parse_hello(handshake.encode(Hello(identity, to="b"))[wire.LENGTH_PREFIX.size :])
     assert (found.identity, found.to, found.protocol) == (identity, "b", handshake.PROTOCOL)

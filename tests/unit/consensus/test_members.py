@@ -12,7 +12,7 @@ import pytest
 from raftchaos.consensus.replica import Replica
 from raftchaos.errors import Conflict, NoQuorum, OutcomeUnknown, Refused
 from raftchaos.subprocesses.launch import free_port
-from tests.support.consensus.replica_cluster import Machine, RealCluster, write
+from tests.support.consensus.replica_cluster import RealCluster, RecordingStateMachine, write
 from tests.support.waiting import until
 
 
@@ -115,7 +115,7 @@ async def test_a_peer_that_had_its_removal_but_not_its_commit_learns_it(cluster:
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
     await until(lambda: not leader.node.membership.removed_peers)  # the leader has given up telling it
-    machine = cluster.machines[name] = Machine()
+    machine = cluster.machines[name] = RecordingStateMachine()
     back = cluster.replicas[name] = Replica.open(cluster.config(name), machine, rng=random.Random(name))
     removal = leader.configuration_index
     assert back.status().last_index == removal - 1
@@ -154,7 +154,7 @@ async def test_the_bind_address_may_differ_from_the_advertised_one(cluster: Real
     port = free_port()
     cluster.addresses["a"] = f"localhost:{port}"
     config = dataclasses.replace(cluster.config("a"), listen=f"0.0.0.0:{port}")
-    machine = cluster.machines["a"] = Machine()
+    machine = cluster.machines["a"] = RecordingStateMachine()
     cluster.replicas["a"] = replica = Replica.create(config, machine, rng=random.Random(1))
     await replica.start()
     await cluster.add("b")

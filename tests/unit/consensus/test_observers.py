@@ -10,15 +10,15 @@ import pytest
 
 from raftchaos.consensus.storage.force_new_cluster import force_new_cluster, summarize_log
 from raftchaos.errors import Conflict, NoQuorum, NotFound, Refused
-from tests.support.consensus.replica_cluster import RealCluster, TwinCluster, write
+from tests.support.consensus.replica_cluster import InMemoryCluster, RealCluster, write
 from tests.support.waiting import until
 
-Cluster = RealCluster | TwinCluster
+Cluster = RealCluster | InMemoryCluster
 
 
 async def add_observer(cluster: Cluster, name: str) -> Any:
     leader: Any = await cluster.leader()
-    if isinstance(cluster, TwinCluster):
+    if isinstance(cluster, InMemoryCluster):
         await cluster.grow_without_vote(name)
     else:
         await cluster.expect(name, leader.members)
@@ -39,8 +39,8 @@ async def test_an_observer_applies_writes_and_reads(either: Cluster) -> None:
     await leader.propose("l:1", b"from the leader")
     assert await observer.read_barrier(timeout=5) > outcome.index
     assert either.machines["d"].commands[-1] == "from the leader"
-    await until(lambda: leader.behind()["d"] == 0)
-    assert observer.behind() == {}
+    await until(lambda: leader.replication_lag()["d"] == 0)
+    assert observer.replication_lag() == {}
 
 
 async def test_an_observer_hears_the_leader_s_messages_and_is_heard(either: Cluster) -> None:

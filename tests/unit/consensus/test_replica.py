@@ -18,9 +18,9 @@ from raftchaos import limits
 from raftchaos.consensus.raft import snapshots
 from raftchaos.consensus.replica import Replica
 from raftchaos.consensus.storage import hard_state
-from raftchaos.core.interfaces import Entry
-from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NoQuorum, OutcomeUnknown
-from tests.support.consensus.replica_cluster import Machine, RealCluster, write
+from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, NoQuorum, OutcomeUnknown
+from tests.support.consensus.replica_cluster import RealCluster, RecordingStateMachine, write
 from tests.support.waiting import until
 
 
@@ -157,7 +157,7 @@ async def test_a_large_backlog_reaches_a_follower_in_bounded_frames(cluster: Rea
     await cluster.stop(lagging)
     leader = await cluster.leader()
     for i in range(24):
-        await leader.propose(f"big:{i}", b"x" * limits.COMMAND, timeout=10)
+        await leader.propose(f"big:{i}", b"x" * limits.MAX_COMMAND_BYTES, timeout=10)
     await cluster.restart(lagging)
     await cluster.settled()
     assert len(cluster.machines[lagging].commands) == 24
@@ -168,9 +168,9 @@ async def test_a_directory_that_was_used_is_opened_not_founded(cluster: RealClus
     await cluster.stop("a")
     assert Replica.exists(cluster.root / "a")
     with pytest.raises(Conflict):
-        Replica.create(cluster.config("a"), Machine())
+        Replica.create(cluster.config("a"), RecordingStateMachine())
     with pytest.raises(Conflict):
-        Replica.join(cluster.config("a"), Machine(), members={})
+        Replica.join(cluster.config("a"), RecordingStateMachine(), members={})
 
 
 async def test_a_write_in_flight_when_the_leader_dies_is_made_once(cluster: RealCluster) -> None:
@@ -215,8 +215,8 @@ async def test_a_leader_whose_followers_are_gone_takes_no_write(cluster: RealClu
 async def test_a_port_in_use_is_named(cluster: RealCluster) -> None:
     await cluster.found("a")
     config = dataclasses.replace(cluster.config("b"), listen=cluster.addresses["a"])
-    replica = Replica.create(config, Machine(), rng=random.Random(1))
-    with pytest.raises(MachineUnusable, match=cluster.addresses["a"]):
+    replica = Replica.create(config, RecordingStateMachine(), rng=random.Random(1))
+    with pytest.raises(HostEnvironmentError, match=cluster.addresses["a"]):
         await replica.start()
     await replica.close()
 
@@ -262,7 +262,7 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
     with pytest.raises((NoQuorum, OutcomeUnknown)):
         await leader.propose("w:1", b"x")
     await leader.stopped.wait()
-    assert isinstance(leader.failure, MachineUnusable)
+    assert isinstance(leader.failure, HostEnvironmentError)
     assert "No space" in str(leader.failure)
     assert "the replica stops: [Errno 28] No space left on device" in caplog.text
     assert "Traceback" not in caplog.text
@@ -277,7 +277,7 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
 async def test_a_state_machine_that_raises_stops_the_replica(cluster: RealCluster) -> None:
     replica = await cluster.found("a")
 
-    def broken(entry: Entry) -> object:
+    def broken(entry: CommittedEntry) -> object:
         raise RuntimeError("a defect")
 
     cluster.machines["a"].apply = broken  # type: ignore[method-assign]
@@ -296,7 +296,7 @@ async def test_a_state_that_the_machine_does_not_believe_is_refused(tmp_path: Pa
         await until(lambda: replica.node.state.journal.snapshot_path.exists())
         await cluster.stop("a")
 
-        class Unbelieving(Machine):
+        class Unbelieving(RecordingStateMachine):
             def restore(self, data: bytes) -> None:
                 raise ValueError("of a newer version")
 
@@ -330,7 +330,7 @@ async def test_a_message_that_is_too_large_is_not_sent(cluster: RealCluster) -> 
     await cluster.grow("a", "b")
     leader = await cluster.leader()
     (name,) = cluster.followers()
-    assert not leader.send(name, {"x": b"x" * limits.FRAME})
+    assert not leader.send(name, {"x": b"x" * limits.MAX_RAFT_FRAME_BYTES})
     assert leader.send(name, {"x": b"x" * 100_000})
     assert leader.status().quorum.reachable == ("a", "b")
 

@@ -19,11 +19,11 @@ from raftchaos.consensus import codec
 from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity, Refusal
-from raftchaos.identity.certificates import Authority, pem_of
-from raftchaos.identity.tls import Contexts, peer_context, server_context
+from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem
+from raftchaos.identity.tls import PeerTlsContexts, peer_context, server_context
 from raftchaos.records import wire
 from raftchaos.records.record import pack
-from raftchaos.records.wire import SIZE
+from raftchaos.records.wire import LENGTH_PREFIX
 from tests.support.consensus.replica_cluster import RealCluster
 from tests.support.tls.cluster_certificates import peer_files
 from tests.support.waiting import until
@@ -36,16 +36,16 @@ class SecureCluster(RealCluster):
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
-        self.authority = Authority.create(CLUSTER)
-        self.contexts: dict[str, Contexts] = {}
+        self.authority = CertificateAuthority.create(CLUSTER)
+        self.contexts: dict[str, PeerTlsContexts] = {}
 
-    def files(self, name: str, authority: Authority | None = None, **more: Any) -> tuple[bytes, Path]:
+    def files(self, name: str, authority: CertificateAuthority | None = None, **more: Any) -> tuple[bytes, Path]:
         """A new certificate for this name."""
         more = {"directory": f"directory-of-{name}", **more}
         return peer_files(self.root / f"keys-{name}", authority or self.authority, name, cluster=CLUSTER, **more)
 
     def config(self, name: str) -> ReplicaConfig:
-        self.contexts[name] = Contexts(*self.files(name))
+        self.contexts[name] = PeerTlsContexts(*self.files(name))
         return dataclasses.replace(super().config(name), tls=self.contexts[name])
 
     async def hello(self, context: ssl.SSLContext, name: str, directory: str = "") -> tuple[dict[str, Any], Any]:
@@ -56,7 +56,7 @@ class SecureCluster(RealCluster):
             me = PeerIdentity(CLUSTER, name, directory or f"directory-of-{name}", 99, "127.0.0.1:1")
             writer.write(handshake.encode(Hello(me, to="a")))
             async with asyncio.timeout(5):
-                (size,) = SIZE.unpack(await reader.readexactly(SIZE.size))
+                (size,) = LENGTH_PREFIX.unpack(await reader.readexactly(LENGTH_PREFIX.size))
                 return codec.loads(await reader.readexactly(size)), None
         finally:
             writer.close()
@@ -162,19 +162,19 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
 
     await until(still)
     connected = seen[-1]
-    old, new = secure.authority, Authority.create(CLUSTER)
-    both = pem_of(old.certificate) + pem_of(new.certificate)
+    old, new = secure.authority, CertificateAuthority.create(CLUSTER)
+    both = certificate_to_pem(old.certificate) + certificate_to_pem(new.certificate)
     for contexts in secure.contexts.values():
         contexts.replace(both)
     for name, contexts in secure.contexts.items():
         secure.files(name, new)
         contexts.replace(both)
     for contexts in secure.contexts.values():
-        contexts.replace(pem_of(new.certificate))
+        contexts.replace(certificate_to_pem(new.certificate))
     assert (await leader.propose("w:1", b"x", timeout=5)).result == {"position": 1}
     assert connected == connections(), "none was closed for it"
     with pytest.raises(ssl.SSLCertVerificationError):
-        await secure.hello(peer_context(pem_of(old.certificate), secure.files("d", old)[1]), "d")
+        await secure.hello(peer_context(certificate_to_pem(old.certificate), secure.files("d", old)[1]), "d")
     secure.authority = new
     stopped = next(name for name in secure.replicas if name != leader.name)
     await secure.stop(stopped)
@@ -186,7 +186,7 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
 async def test_a_certificate_that_a_wrong_clock_has_dated_parts_nobody(secure: SecureCluster, years: int) -> None:
     await secure.grow("a", "b")
     await secure.stop("b")
-    secure.contexts["b"] = Contexts(*secure.files("b", now=time.time() + years * 365 * 86_400))
+    secure.contexts["b"] = PeerTlsContexts(*secure.files("b", now=time.time() + years * 365 * 86_400))
     config = dataclasses.replace(RealCluster.config(secure, "b"), tls=secure.contexts["b"])
     secure.config = lambda name: config  # type: ignore[method-assign]
     await secure.restart("b")
@@ -194,20 +194,20 @@ async def test_a_certificate_that_a_wrong_clock_has_dated_parts_nobody(secure: S
 
 
 async def test_half_a_handshake_is_given_up(secure: SecureCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "HANDSHAKE", 1.0)
-    monkeypatch.setattr(limits, "HANDSHAKES_OPEN", 8)
+    monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT", 1.0)
+    monkeypatch.setattr(limits, "MAX_OPEN_HANDSHAKES", 8)
     await secure.grow("a", "b")
     transport: Any = secure.replicas["a"].network
     silent = [await asyncio.open_connection(*parse_address(secure.addresses["a"])) for _ in range(40)]
     for _, writer in silent:
         writer.write(b"\x16\x03\x01\x02\x00")  # the beginning of a ClientHello, and no more
-    await until(lambda: transport._tls_server.shaking > 0)
-    assert transport._tls_server.shaking <= 64
+    await until(lambda: transport._tls_server.pending_handshakes > 0)
+    assert transport._tls_server.pending_handshakes <= 64
     assert (await (await secure.leader()).propose("w:1", b"x", timeout=5)).result == {"position": 1}
     async with asyncio.timeout(10):
         for reader, writer in silent:
             with contextlib.suppress(ConnectionError):
                 await reader.read()
             writer.close()
-    assert transport._tls_server.shaking == 0
+    assert transport._tls_server.pending_handshakes == 0
     await secure.settled()

@@ -16,7 +16,7 @@ from raftchaos.consensus.entries import Configuration
 from raftchaos.consensus.storage import bootstrap, hard_state
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import DurableJournal
-from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, UnsupportedFormat
+from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, UnsupportedFormat
 from raftchaos.records.formats import RAFT_LOG
 from tests.support.consensus.virtual_cluster import command_entry
 
@@ -222,7 +222,7 @@ def test_a_full_disk_postpones_an_own_snapshot_but_not_the_leader_s(
         raise OSError(errno.ENOSPC, "No space left on device")
 
     journal = peer.restart()
-    monkeypatch.setattr(files, "write_new", no_space)
+    monkeypatch.setattr(files, "write_synced", no_space)
     add(journal, 10)
     compact(journal, 8)
     journal = peer.restart()
@@ -311,7 +311,7 @@ def test_files_are_private_and_created_in_one_step(peer: Peer, tmp_path: Path) -
 
 def test_a_directory_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(MachineUnusable, match=str(tmp_path / "file")):
+    with pytest.raises(HostEnvironmentError, match=str(tmp_path / "file")):
         Peer(tmp_path / "file")
 
 

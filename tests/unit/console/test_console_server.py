@@ -14,14 +14,14 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.api.console import FILES
+from raftchaos.api.console import STATIC_DIRECTORY
 from raftchaos.client import Client, Credentials
 from raftchaos.console.server import ConsoleServer
-from raftchaos.console.sessions import LINK, Sessions, is_ours
+from raftchaos.console.sessions import LINK_LIFETIME_SECONDS, Sessions, is_same_user
 from raftchaos.core import commands
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.http_client import http_session
-from tests.support.api.secured_peer import Secured, secured_peer
+from tests.support.api.secured_peer import SecuredPeer, secured_peer
 
 API = "/api/v1"
 
@@ -30,7 +30,7 @@ API = "/api/v1"
 class Opened:
     """A console of a peer, and a browser that has not signed in."""
 
-    peer: Secured
+    peer: SecuredPeer
     server: ConsoleServer
     browser: aiohttp.ClientSession
 
@@ -58,7 +58,7 @@ async def console(tmp_path: Path) -> AsyncIterator[Opened]:
 
 async def test_a_link_opens_the_console_once(console: Opened) -> None:
     async with console.browser.get("/") as response:
-        assert await response.read() == (FILES / "index.html").read_bytes()
+        assert await response.read() == (STATIC_DIRECTORY / "index.html").read_bytes()
         assert "frame-ancestors 'none'" in response.headers["Content-Security-Policy"]
     for path in (f"{API}/session", f"{API}/status", f"{API}/events", "/metrics", f"{API}/tasks/t/page"):
         async with console.browser.get(path) as response:
@@ -78,14 +78,14 @@ async def test_a_link_opens_the_console_once(console: Opened) -> None:
 def test_a_link_is_good_for_minutes_and_a_secret_as_long_as_the_console() -> None:
     now = 0.0
     sessions = Sessions(lambda: now)
-    late, soon = sessions.link(), sessions.link()
-    secret = sessions.open(soon)
+    late, soon = sessions.create_link(), sessions.create_link()
+    secret = sessions.redeem_link(soon)
     assert secret is not None
-    now = LINK + 1
-    assert sessions.open(late) is None
-    assert sessions.knows(secret)
-    assert not sessions.knows("")
-    assert not sessions.knows("é")
+    now = LINK_LIFETIME_SECONDS + 1
+    assert sessions.redeem_link(late) is None
+    assert sessions.is_valid(secret)
+    assert not sessions.is_valid("")
+    assert not sessions.is_valid("é")
 
 
 async def test_answers_and_refusals_of_the_peer_come_as_they_are(console: Opened) -> None:
@@ -169,15 +169,15 @@ def test_a_connection_that_its_program_has_closed_is_nobodys() -> None:
         server, _ = listening.accept()
         with client, server:
             ends = client.getsockname(), server.getsockname()
-            assert is_ours(*ends)
+            assert is_same_user(*ends)
             client.close()
-            assert not is_ours(*ends)
+            assert not is_same_user(*ends)
 
 
 async def test_others_who_fill_the_port_do_not_end_the_streams_of_its_user(
     console: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS", 8)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 8)
     await console.sign_in()
     host, _, port = console.server.address.rpartition(":")
     async with console.browser.get(f"{API}/events") as response, asyncio.timeout(30):
@@ -191,6 +191,6 @@ async def test_others_who_fill_the_port_do_not_end_the_streams_of_its_user(
 
 async def test_a_port_that_is_taken_is_told(console: Opened) -> None:
     host, _, port = console.server.address.rpartition(":")
-    with pytest.raises(MachineUnusable, match="another program listens there"):
+    with pytest.raises(HostEnvironmentError, match="another program listens there"):
         async with ConsoleServer(Client()).serving(host, int(port)):
             pass

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raftchaos import limits
-from raftchaos.core.abridging import abridge_explanation, abridge_judged
-from raftchaos.model.judged import Judged
+from raftchaos.core.abridging import abridge_evaluation, abridge_explanation
+from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
@@ -13,19 +13,19 @@ from raftchaos.model.reasons.steady_state import DuringFaults, SearchExposure
 from raftchaos.model.statuses import ReasonCategory
 from raftchaos.records.record import pack
 
-PROBE = "p" * limits.NAME
+PROBE = "p" * limits.MAX_NAME_LENGTH
 SMALL = NoAnswerInTime(PROBE)
 HUGE = DuringFaults((SearchExposure(1000),) * 100, SMALL)
 
 
 def test_the_longest_message_of_a_caller_is_not_abridged() -> None:
-    explanation = Explanation.of(None, CancelRequested("x" * limits.REASON))
+    explanation = Explanation.of(None, CancelRequested("x" * limits.MAX_REASON_LENGTH))
     assert abridge_explanation(explanation) == explanation
 
 
 def test_a_large_explanation_keeps_its_category_its_code_and_its_probe() -> None:
     explanation = abridge_explanation(Explanation.of(ReasonCategory.STEADY_STATE, HUGE, SMALL))
-    assert len(pack(explanation)) <= limits.EXPLANATION
+    assert len(pack(explanation)) <= limits.MAX_TASK_REASONS_BYTES
     (reason,) = explanation.reasons
     assert isinstance(reason, Abridged)
     assert explanation.category is ReasonCategory.STEADY_STATE
@@ -33,7 +33,7 @@ def test_a_large_explanation_keeps_its_category_its_code_and_its_probe() -> None
 
 
 def test_only_the_large_reasons_of_a_judgement_are_abridged() -> None:
-    judged = abridge_judged(Judged(broken=SMALL, unknown=HUGE))
+    judged = abridge_evaluation(Evaluation(broken=SMALL, unknown=HUGE))
     assert (judged.broken, judged.survived) == (SMALL, None)
     assert isinstance(judged.unknown, Abridged)
-    assert len(pack(judged.unknown)) <= limits.JUDGED_REASON
+    assert len(pack(judged.unknown)) <= limits.MAX_SERVICE_REASON_BYTES

@@ -7,22 +7,38 @@ import pytest
 from raftchaos.core.history import FinishedTask
 from raftchaos.core.judging.readings import (
     AssertionSource,
-    Reading,
-    Sent,
+    ProbeSample,
+    TaskSample,
 )
-from raftchaos.core.judging.steady_state import SteadyStates
+from raftchaos.core.judging.steady_state import SteadyStateEvaluator
 from raftchaos.model.probe_failures import UnexplainedAnomaly
 from raftchaos.model.reasons import assertions as reasons
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
-from raftchaos.model.resolved import Claim, Phase, ResolvedAssertion, ResolvedProbe
+from raftchaos.model.resolved import AssertionKind, ProbePhase, ResolvedAssertion, ResolvedProbe
 from raftchaos.model.statuses import ReasonCategory
-from tests.support.core.state_machine_driver import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import (
+    PROBE_FAILED,
+    PROBE_PASSED,
+    PROBE_UNAVAILABLE,
+    START_MS,
+    StateMachineDriver,
+    orchestration,
+    probe,
+    step,
+)
 
-PAGER = probe("pager", during=(Phase.BEFORE,))
+PAGER = probe("pager", during=(ProbePhase.BEFORE,))
 
 
-def asserting(world: World, claim: Claim, bound: float, of: str, *probes: ResolvedProbe, seconds: float = 30.0) -> None:
+def asserting(
+    world: StateMachineDriver,
+    claim: AssertionKind,
+    bound: float,
+    of: str,
+    *probes: ResolvedProbe,
+    seconds: float = 30.0,
+) -> None:
     """Begin a task with this assertion; its fault is active from the tenth second on."""
     late = step("one", seconds, delay_before_seconds=10.0)
     assertions = (ResolvedAssertion(claim, bound, of),)
@@ -43,10 +59,10 @@ def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
     ],
 )
 def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: str, reason: AnyReason) -> None:
-    world = World()
-    asserting(world, Claim.DETECTS, 10.0, "pager", PAGER)
+    world = StateMachineDriver()
+    asserting(world, AssertionKind.DETECTS, 10.0, "pager", PAGER)
     world.pass_time(10.0 + after - 0.5)
-    world.answers["pager"] = BAD
+    world.answers["pager"] = PROBE_FAILED
     result = world.finish("t")
     assert outcome(result) == (verdict, verdict == "passed", reason)
     assert result.explanation.category is (None if verdict == "passed" else ReasonCategory.ASSERTION)
@@ -54,10 +70,10 @@ def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: 
 
 
 def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
-    world = World()
-    asserting(world, Claim.DETECTS, 10.0, "pager", PAGER)
+    world = StateMachineDriver()
+    asserting(world, AssertionKind.DETECTS, 10.0, "pager", PAGER)
     world.pass_time(11.0)
-    world.answers["pager"] = UNKNOWN
+    world.answers["pager"] = PROBE_UNAVAILABLE
     result = world.finish("t")
     assert outcome(result) == ("inconclusive", None, reasons.DetectorCouldNotRun("pager"))
     assert result.explanation == Explanation.of(ReasonCategory.UNDECIDED, reasons.DetectorCouldNotRun("pager"))
@@ -65,28 +81,28 @@ def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
 
 @pytest.mark.parametrize(("bound", "verdict"), [(5.0, "passed"), (1.0, "failed")])
 def test_the_time_to_recover_of_one_probe(bound: float, verdict: str) -> None:
-    world = World()
-    asserting(world, Claim.RECOVERS, bound, "answers", probe())
+    world = StateMachineDriver()
+    asserting(world, AssertionKind.RECOVERS, bound, "answers", probe())
     world.pass_time(39.5)
-    world.answers["answers"] = BAD
+    world.answers["answers"] = PROBE_FAILED
     world.pass_time(3.0)
-    world.answers["answers"] = GOOD
+    world.answers["answers"] = PROBE_PASSED
     found = outcome(world.finish("t"))
     assert found[:2] == (verdict, verdict == "passed")
     assert (found[2].code, found[2].probe_names()) == ("probeRecovered", ("answers",))
 
 
 def test_what_never_broke_has_recovered_at_once() -> None:
-    world = World()
-    asserting(world, Claim.RECOVERS, 5.0, "answers", probe())
+    world = StateMachineDriver()
+    asserting(world, AssertionKind.RECOVERS, 5.0, "answers", probe())
     assert outcome(world.finish("t"))[:2] == ("passed", True)
 
 
 @pytest.mark.parametrize(("retries", "verdict"), [(1, "passed"), (3, "failed")])
 def test_retries_are_more_requests_than_before(retries: int, verdict: str) -> None:
-    world = World()
+    world = StateMachineDriver()
     world.arriving["web"] = (1, 1)
-    asserting(world, Claim.AMPLIFICATION, 2.0, "web")
+    asserting(world, AssertionKind.AMPLIFICATION, 2.0, "web")
     world.pass_time(3.0)
     world.arriving["web"] = (20, 2)  # the load has begun
     world.pass_time(7.0)
@@ -105,9 +121,9 @@ def test_retries_are_more_requests_than_before(retries: int, verdict: str) -> No
 )
 def test_a_breaker_is_open_when_no_request_comes_any_more(after: int, verdict: str, reason: AnyReason) -> None:
     """Now and then it lets one through, to see whether the service is there again."""
-    world = World()
+    world = StateMachineDriver()
     world.arriving["web"] = (20, 2)
-    asserting(world, Claim.BREAKER, 10.0, "web")
+    asserting(world, AssertionKind.BREAKER, 10.0, "web")
     world.pass_time(10.0 + after)
     for second in range(20):
         world.arriving["web"] = (1, 1) if second % 5 == 4 else (0, 0)
@@ -115,9 +131,9 @@ def test_a_breaker_is_open_when_no_request_comes_any_more(after: int, verdict: s
     assert outcome(world.finish("t")) == (verdict, verdict == "passed", reason)
 
 
-@pytest.mark.parametrize("claim", [Claim.AMPLIFICATION, Claim.BREAKER])
-def test_what_nobody_could_count_proves_nothing(claim: Claim) -> None:
-    world = World()
+@pytest.mark.parametrize("claim", [AssertionKind.AMPLIFICATION, AssertionKind.BREAKER])
+def test_what_nobody_could_count_proves_nothing(claim: AssertionKind) -> None:
+    world = StateMachineDriver()
     world.arriving["web"] = (20, 2)
     asserting(world, claim, 5.0, "web")
     world.pass_time(10.0)
@@ -127,9 +143,9 @@ def test_what_nobody_could_count_proves_nothing(claim: Claim) -> None:
 
 
 def test_the_first_fault_waits_for_requests_to_compare_with() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.arriving["web"] = (0, 0)
-    asserting(world, Claim.BREAKER, 5.0, "web")
+    asserting(world, AssertionKind.BREAKER, 5.0, "web")
     world.pass_time(30.0)
     assert world.state.tasks["t"].status == "pending"
     world.arriving["web"] = (20, 2)
@@ -138,44 +154,44 @@ def test_the_first_fault_waits_for_requests_to_compare_with() -> None:
 
 
 def test_a_new_leader_gives_them_their_time_again() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.arriving["web"] = (20, 2)
     late = step("one", 30.0, delay_before_seconds=90.0)
-    assertions = (ResolvedAssertion(Claim.BREAKER, 5.0, "web"),)
+    assertions = (ResolvedAssertion(AssertionKind.BREAKER, 5.0, "web"),)
     world.accept("t", orchestration("parallel", late, assertions=assertions))
     world.pass_time(80.0)
-    world.services = SteadyStates()
+    world.services = SteadyStateEvaluator()
     world.pass_time(20.0)
     assert world.state.tasks["t"].status == "running"
 
 
 def test_without_such_requests_no_fault_is_injected() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.arriving["web"] = (0, 0)
-    asserting(world, Claim.BREAKER, 5.0, "web")
+    asserting(world, AssertionKind.BREAKER, 5.0, "web")
     result = world.finish("t", 70)
     assert (result.status, result.verdict, result.runs) == ("aborted", "inconclusive", ())
     assert result.explanation == Explanation.of(ReasonCategory.UNKNOWN, TooFewBaselineRequests("web", 0, 0, 20, 5))
 
 
 def test_requests_within_other_protocols_cannot_be_counted() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.arriving["web"] = (0, 20)
-    asserting(world, Claim.AMPLIFICATION, 2.0, "web")
+    asserting(world, AssertionKind.AMPLIFICATION, 2.0, "web")
     assert outcome(world.finish("t"))[1:] == (None, reasons.RequestsNotCountable("web"))
 
 
 @pytest.mark.parametrize(("found", "verdict"), [(0, "passed"), (2, "failed"), (None, "inconclusive")])
 def test_a_task_waits_for_the_anomalies_of_its_last_minute(found: int | None, verdict: str) -> None:
-    world = World()
-    asserting(world, Claim.ANOMALIES, 0.0, "")
+    world = StateMachineDriver()
+    asserting(world, AssertionKind.ANOMALIES, 0.0, "")
     world.pass_time(60.0)
     assert world.state.tasks["t"].status == "recovering"
     until_ms = START_MS + 60_000
     for name in world.nodes if found is not None else ("n1", "n2"):
         failure = UnexplainedAnomaly("latency_anomaly of latency_p95") if found and name == "n1" else None
-        reading = Reading(until_ms, ((1, found or 0 if name == "n1" else 0),), failure)
-        world.services.hear(world.now_ms, world.state, name, [Sent("t", AssertionSource(0), reading)])
+        reading = ProbeSample(until_ms, ((1, found or 0 if name == "n1" else 0),), failure)
+        world.services.on_samples(world.now_ms, world.state, name, [TaskSample("t", AssertionSource(0), reading)])
     result = world.finish("t")
     expected = {
         "passed": reasons.UnexplainedAnomalies(0, 0),
@@ -187,7 +203,7 @@ def test_a_task_waits_for_the_anomalies_of_its_last_minute(found: int | None, ve
 
 
 def test_an_assertion_about_a_proxy_that_nobody_has_is_refused() -> None:
-    world = World()
-    late = orchestration("parallel", assertions=(ResolvedAssertion(Claim.BREAKER, 5.0, "wbe"),))
+    world = StateMachineDriver()
+    late = orchestration("parallel", assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "wbe"),))
     refused = world.submit("t", late)
     assert (refused["error"], refused["hint"]) == ("an assertion refers to wbe, which is not a proxy", "there are web")

@@ -6,24 +6,24 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.core import commands as c
-from raftchaos.core.applying.restoration import restored
+from raftchaos.core.applying.restoration import prepare_restored_state
 from raftchaos.core.backup import Backup, decode, encode
-from raftchaos.core.history import load
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.history import decode_summary
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.resolved import TargetRule
 from raftchaos.model.statuses import TaskStatus
-from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 SAVED = Backup("cluster", "n1", "0.1.0", 7, START_MS, b"state")
 
 
-def busy_world() -> World:
+def busy_world() -> StateMachineDriver:
     """Tasks that are done, stuck, reverting, paused, pending and running; nodes that are drained and failed."""
-    world = World(4)
+    world = StateMachineDriver(4)
     world.accept("done", orchestration("parallel", step("one", 5)))
     world.finish("done")
     world.nodes["n1"].stuck = True
@@ -68,10 +68,10 @@ def test_fields_of_the_wrong_kind_are_refused() -> None:
 def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> None:
     world = busy_world()
     before = world.machine
-    begin = restored(before.snapshot(), world.now_ms)
+    begin = prepare_restored_state(before.snapshot(), world.now_ms)
     assert begin.index == before.applied_index + 1
-    assert set(begin.ended) == set(before.state.tasks)
-    assert set(begin.dropped) == {"n1", "n2", "n3", "n4"}
+    assert set(begin.ended_tasks) == set(before.state.tasks)
+    assert set(begin.dropped_nodes) == {"n1", "n2", "n3", "n4"}
     machine = ReplicatedState()
     machine.restore(begin.state)
     state = machine.state
@@ -79,7 +79,7 @@ def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> Non
     assert (machine.applied_index, state.tasks, state.runs, state.nodes, state.unreverted) == (
         begin.index, {}, {}, {}, {},
     )  # fmt: skip
-    ended = {task: load(data) for task, data in state.finished.items()}
+    ended = {task: decode_summary(data) for task, data in state.finished.items()}
     for task in ("paused", "going", "offered"):
         assert (ended[task].status, ended[task].explanation.reasons) == (
             str(TaskStatus.HALTED),
@@ -94,14 +94,18 @@ def test_halts_in_force_stay_and_a_new_leader_of_a_low_term_is_heard() -> None:
     world = busy_world()
     world.must(c.Halt("smoke", "smoke", "n2"))
     machine = ReplicatedState()
-    machine.restore(restored(world.machine.snapshot(), world.now_ms).state)
+    machine.restore(prepare_restored_state(world.machine.snapshot(), world.now_ms).state)
     assert set(machine.state.halts) == {"smoke"}
-    started = machine.apply(Entry(machine.applied_index + 1, 1, "", START_MS, c.encode(c.LeaderStarted(1, "n1"))))
+    started = machine.apply(
+        CommittedEntry(machine.applied_index + 1, 1, "", START_MS, c.encode(c.LeaderStarted(1, "n1")))
+    )
     assert started["ok"]
-    again = machine.apply(Entry(machine.applied_index + 1, 1, "", START_MS, c.encode(world.registration("n1"))))
+    again = machine.apply(
+        CommittedEntry(machine.applied_index + 1, 1, "", START_MS, c.encode(world.registration("n1")))
+    )
     assert again["ok"], "the name is free for a peer with a new data directory"
 
 
 def test_what_is_no_state_is_refused() -> None:
     with pytest.raises(ValueError, match="snapshot"):
-        restored(b"no state", 0)
+        prepare_restored_state(b"no state", 0)

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.measures.cell_times import OF_PROXIES, CellTimes
+from raftchaos.core.measures.cell_times import PROXY_BUCKET_LAG_MS, BucketClock
 
 NOON = 1_800_000_000
 
 
 @pytest.mark.parametrize("late_ms", [1_010, 1_900, 2_990])
 def test_where_clocks_agree_a_second_is_exact(late_ms: int) -> None:
-    times = CellTimes(OF_PROXIES)
-    assert times.began(1000 * NOON + late_ms, NOON) == 1000 * NOON
-    assert times.began(1000 * NOON + 5_900, NOON + 1) == 1000 * (NOON + 1), "however late it comes"
+    times = BucketClock(PROXY_BUCKET_LAG_MS)
+    assert times.start_ms(1000 * NOON + late_ms, NOON) == 1000 * NOON
+    assert times.start_ms(1000 * NOON + 5_900, NOON + 1) == 1000 * (NOON + 1), "however late it comes"
 
 
 def test_seconds_of_another_clock_stay_one_second_apart() -> None:
-    times = CellTimes(OF_PROXIES)
-    assert times.began(3_600_000 + 2_100, 0) == 3_600_100
-    assert times.began(3_600_000 + 3_900, 1) == 3_601_100
-    assert times.began(1000 * NOON + 2_000, NOON) == 1000 * NOON, "it was set right"
+    times = BucketClock(PROXY_BUCKET_LAG_MS)
+    assert times.start_ms(3_600_000 + 2_100, 0) == 3_600_100
+    assert times.start_ms(3_600_000 + 3_900, 1) == 3_601_100
+    assert times.start_ms(1000 * NOON + 2_000, NOON) == 1000 * NOON, "it was set right"

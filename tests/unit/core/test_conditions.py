@@ -7,17 +7,24 @@ from msgspec.structs import replace
 
 from raftchaos.core.commands import LeaderStarted
 from raftchaos.core.judging.readings import (
+    ProbeSample,
     ProbeSource,
-    Reading,
-    Sent,
+    TaskSample,
 )
-from raftchaos.core.judging.steady_state import SteadyStates
-from raftchaos.core.planning.preview import preview
+from raftchaos.core.judging.steady_state import SteadyStateEvaluator
+from raftchaos.core.planning.preview import dry_run
 from raftchaos.model.reasons.execution import BreakingPoint, ConditionNotEvaluated, NoConditionHeld
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep, Stage
+from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep, StepStage
 from raftchaos.model.statuses import ReasonCategory
-from tests.support.core.state_machine_driver import BAD, GOOD, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import (
+    PROBE_FAILED,
+    PROBE_PASSED,
+    StateMachineDriver,
+    orchestration,
+    probe,
+    step,
+)
 
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 
@@ -28,7 +35,7 @@ def either(expression: str, *, of: int = 1) -> tuple[ResolvedStep, ResolvedStep]
     return step("then", when=condition), step("else", when=Condition(of, expression, holds=False))
 
 
-def taken(world: World, wanted: ResolvedOrchestration) -> list[int]:
+def taken(world: StateMachineDriver, wanted: ResolvedOrchestration) -> list[int]:
     """The steps that took place, in their order."""
     world.accept("t", wanted)
     world.finish("t")
@@ -47,7 +54,7 @@ def taken(world: World, wanted: ResolvedOrchestration) -> list[int]:
     ],
 )
 def test_either_a_step_or_its_else_takes_place(mode: str, expression: str, expected: list[int]) -> None:
-    world = World()
+    world = StateMachineDriver()
     steps = (step("first"), *either(expression), step("last"))
     wanted = orchestration(mode, *steps, variables={"zone": "eu"}, steady_state=(probe(),))
     assert taken(world, wanted) == expected
@@ -60,20 +67,20 @@ def test_either_a_step_or_its_else_takes_place(mode: str, expression: str, expec
 
 @pytest.mark.parametrize(("found", "expected"), [(7.0, [0]), (3.0, [1])])
 def test_the_last_number_that_a_probe_has_found_decides(found: float, expected: list[int]) -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     first, other = either("probes.answers.found > 5", of=0)
     world.accept("t", orchestration("parallel", first, other, steady_state=(probe(),)))
-    world.services.look(world.now_ms, world.state)
+    world.services.update(world.now_ms, world.state)
     told = [("n1", 4.0, 0), ("n1", found, 0), ("n1", None, 0), ("n2", 10.0 - found, 1)]  # n2 has asked before n1 did
     for node, number, ago in told:
-        reading = Reading(world.now_ms - ago, (GOOD,), found=number)
-        world.services.hear(world.now_ms, world.state, node, [Sent("t", ProbeSource(0), reading)])
+        reading = ProbeSample(world.now_ms - ago, (PROBE_PASSED,), value=number)
+        world.services.on_samples(world.now_ms, world.state, node, [TaskSample("t", ProbeSource(0), reading)])
     world.finish("t")
     assert [int(line.split()[1].split("/")[1]) for line in world.timeline("active")] == expected
 
 
 def test_a_failed_step_is_known_to_later_ones() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.nodes["n1"].fails = {0}
     steps = (step("first", continue_on_failure=True), *either("steps.first.status == 'failed'"))
     assert taken(world, orchestration("parallel", *steps)) == [1]
@@ -81,12 +88,12 @@ def test_a_failed_step_is_known_to_later_ones() -> None:
 
 def test_what_one_leader_has_decided_the_next_one_keeps_to() -> None:
     """The second and third node come to the step when its condition holds no longer."""
-    world = World()
+    world = StateMachineDriver()
     steps = either("probes.answers.asked < 20", of=0)
     world.accept("t", orchestration("sequential", *steps, steady_state=(probe(),)))
     world.pass_time(20.0)
     world.term += 1
-    world.services = SteadyStates()
+    world.services = SteadyStateEvaluator()
     world.must(LeaderStarted(world.term, "n2"))
     world.finish("t")
     assert [line.split()[1] for line in world.timeline("active")] == ["1/0/n1/1", "1/0/n2/1", "1/0/n3/1"]
@@ -95,14 +102,14 @@ def test_what_one_leader_has_decided_the_next_one_keeps_to() -> None:
 @pytest.mark.parametrize(("wait", "expected"), [(60.0, [0]), (2.0, [1])])
 def test_a_step_waits_until_its_condition_holds(wait: float, expected: list[int]) -> None:
     """Else it is left out, once its time is over."""
-    world = World(1)
+    world = StateMachineDriver(1)
     when = Condition(0, "probes.answers.asked > 20", wait_seconds=wait)
     steps = step("then", when=when), step("else", when=replace(when, holds=False))
     assert taken(world, orchestration("parallel", *steps, steady_state=(probe(),))) == expected
 
 
 def test_each_iteration_decides_anew() -> None:
-    world = World()
+    world = StateMachineDriver()
     steps = either("probes.answers.asked < 20", of=0)
     world.accept("t", orchestration("parallel", *steps, iterations=3, steady_state=(probe(),)))
     world.finish("t")
@@ -114,7 +121,7 @@ def test_each_iteration_decides_anew() -> None:
 
 
 def test_steps_side_by_side_wait_for_the_decision_of_their_condition() -> None:
-    world = World()
+    world = StateMachineDriver()
     wanted = orchestration("parallel", *either("zone == 1", of=0), step("last"), steps_in_parallel=True)
     assert sorted(taken(world, replace(wanted, variables={"zone": 2}))) == [1, 2]
 
@@ -128,7 +135,7 @@ def test_steps_side_by_side_wait_for_the_decision_of_their_condition() -> None:
     ],
 )
 def test_without_a_decision_nothing_is_injected(expression: str, found: str) -> None:
-    world = World()
+    world = StateMachineDriver()
     assert taken(world, orchestration("parallel", *either(expression, of=0), variables={"zone": 0})) == []
     result = world.result("t")
     assert (result.status, result.verdict) == ("failed", "inconclusive")
@@ -139,14 +146,14 @@ def test_without_a_decision_nothing_is_injected(expression: str, found: str) -> 
 
 
 def test_a_task_that_has_left_out_all_steps_has_tried_nothing() -> None:
-    world = World()
+    world = StateMachineDriver()
     steps = step("a", when=Condition(0, "false")), step("b", when=Condition(1, "1 / 0 == 1"))
     assert taken(world, orchestration("parallel", *steps)) == []
     assert (world.result("t").status, world.result("t").verdict) == ("failed", "inconclusive")
 
 
 def test_if_no_condition_holds_nothing_is_proved() -> None:
-    world = World()
+    world = StateMachineDriver()
     assert taken(world, orchestration("parallel", step("a", when=Condition(0, "false")), steady_state=(probe(),))) == []
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
@@ -154,8 +161,8 @@ def test_if_no_condition_holds_nothing_is_proved() -> None:
 
 
 def test_a_service_must_be_healthy_also_after_a_step_that_was_left_out() -> None:
-    world = World()
-    world.answers["answers"] = BAD
+    world = StateMachineDriver()
+    world.answers["answers"] = PROBE_FAILED
     steps = (step("a", when=Condition(0, "false")), step("b"))
     assert taken(world, orchestration("parallel", *steps, steady_state=(probe(),))) == []
     assert world.result("t").verdict == "inconclusive"
@@ -163,9 +170,11 @@ def test_a_service_must_be_healthy_also_after_a_step_that_was_left_out() -> None
 
 @pytest.mark.parametrize("expression", ["true", "false"])
 def test_all_stages_of_a_search_share_its_condition(expression: str) -> None:
-    world = World()
+    world = StateMachineDriver()
     when = Condition(0, expression)
-    stages = [step(f"slow {value}", stage=Stage("slow", "latencyMs", value), when=when) for value in (50.0, 60.0, 70.0)]
+    stages = [
+        step(f"slow {value}", stage=StepStage("slow", "latencyMs", value), when=when) for value in (50.0, 60.0, 70.0)
+    ]
     other = step("other", when=Condition(0, expression, holds=False))
     found = taken(world, orchestration("parallel", *stages, other, steady_state=(probe(),)))
     assert found == ([0, 2] if expression == "true" else [3])
@@ -175,8 +184,8 @@ def test_all_stages_of_a_search_share_its_condition(expression: str) -> None:
 
 
 def test_a_preview_shows_both_and_their_conditions() -> None:
-    world = World()
-    seen = preview(world.state, orchestration("parallel", *either("probes.answers.bad > 0", of=0)), world.now_ms)
+    world = StateMachineDriver()
+    seen = dry_run(world.state, orchestration("parallel", *either("probes.answers.bad > 0", of=0)), world.now_ms)
     assert [(one.when, len(one.runs)) for one in seen.steps] == [
         ("probes.answers.bad > 0", 3),
         ("not (probes.answers.bad > 0)", 3),

@@ -11,25 +11,25 @@ from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core import snapshot
 from raftchaos.core.callers import CERTIFICATE, SOCKET, TOKEN, Caller
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.errors import MachineUnusable, UsageError
+from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.reasons.execution import SubmitterTokenRevoked
-from raftchaos.model.schedules import Schedule, When
+from raftchaos.model.schedules import Schedule, ScheduleTiming
 from raftchaos.records.record import to_plain
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 ONE, TWO, THREE = ("1" * 16, "2" * 16, "3" * 16)
 OLD, NEW, NEWER = ("a" * 64, "b" * 64, "c" * 64)
 ROOT = Caller("root", "admin", "", SOCKET)
 
 
-def do(world: World, command: c.Command, caller: Caller | None = None) -> dict[str, Any]:
+def do(world: StateMachineDriver, command: c.Command, caller: Caller | None = None) -> dict[str, Any]:
     """Append a command that this caller asked for."""
     place = len(world.log) + 1
-    entry = Entry(place, world.term, f"test:1:{place}", world.now_ms, c.encode(command, caller))
+    entry = CommittedEntry(place, world.term, f"test:1:{place}", world.now_ms, c.encode(command, caller))
     world.log.append(entry)
     result = world.machine.apply(entry)
     assert check(world.state) == []
@@ -49,8 +49,8 @@ def token(key: str = ONE, name: str = "ci", role: str = "operator", seconds: flo
 
 def test_a_command_carries_its_caller() -> None:
     data = c.encode(c.DrainNode("n1", True), ROOT)
-    assert c.read(data) == (c.DrainNode("n1", True), ROOT)
-    assert c.read(c.encode(c.DrainNode("n1", True))) == (c.DrainNode("n1", True), None)
+    assert c.decode_with_caller(data) == (c.DrainNode("n1", True), ROOT)
+    assert c.decode_with_caller(c.encode(c.DrainNode("n1", True))) == (c.DrainNode("n1", True), None)
     assert [by(way).token for way in (TOKEN, CERTIFICATE)] == [ONE, ONE]
     assert not ROOT.token
     assert not Caller("n1", "admin", "10.0.0.1", CERTIFICATE).token
@@ -59,19 +59,19 @@ def test_a_command_carries_its_caller() -> None:
 @pytest.mark.parametrize("caller", [7, [], ["a", "admin", ""], ["a", "admin", "", 1], ["x" * 400, "admin", "", ""]])
 def test_what_is_no_caller_is_refused(caller: Any) -> None:
     with pytest.raises(UsageError):
-        c.read(msgpack.packb([c.VERSION, "drainNode", {"name": "n1", "drained": True}, caller]))
+        c.decode_with_caller(msgpack.packb([c.VERSION, "drainNode", {"name": "n1", "drained": True}, caller]))
 
 
 def test_a_role_of_a_later_release_ends_this_peer_before_it_differs() -> None:
     machine = ReplicatedState()
     data = msgpack.packb([c.VERSION, "resume", {"halts": []}, to_plain(Caller("a", "auditor", "", "socket"))])
-    assert not machine.apply(Entry(1, 1, "a:1:1", 0, data))["ok"]
+    assert not machine.apply(CommittedEntry(1, 1, "a:1:1", 0, data))["ok"]
     assert machine.applied_index == 0
-    assert "'auditor'" in machine.incompatible
+    assert "'auditor'" in machine.incompatibility
 
 
 def test_events_say_who_asked() -> None:
-    world, told = World(2), list[Event]()
+    world, told = StateMachineDriver(2), list[Event]()
     world.machine.events.subscribe(told.append)
     assert do(world, c.DrainNode("n1", True), ROOT)["ok"]
     assert do(world, c.DrainNode("n1", False))["ok"]
@@ -82,7 +82,7 @@ def test_events_say_who_asked() -> None:
 
 
 def test_a_token_is_given_and_revoked() -> None:
-    world, told = World(1), list[Event]()
+    world, told = StateMachineDriver(1), list[Event]()
     world.machine.events.subscribe(told.append)
     assert do(world, token(), ROOT) == {"ok": True, "expires": world.now_ms + 60_000}
     kept = world.state.access.tokens[ONE]
@@ -105,18 +105,18 @@ def test_a_token_is_given_and_revoked() -> None:
         token(name="A b"),
         token(key="x"),
         token(seconds=0),
-        token(seconds=limits.TOKEN_LONGEST + 1),
+        token(seconds=limits.MAX_TOKEN_LIFETIME + 1),
         c.CreateToken(ONE, "ci", "viewer", b"short", 60),
         c.CreateJoinToken(ONE, b"short", 60, False),
     ],
 )
 def test_a_bad_token_is_refused(wrong: c.Command) -> None:
-    assert do(World(1), wrong)["code"] == "usage"
+    assert do(StateMachineDriver(1), wrong)["code"] == "usage"
 
 
 @pytest.mark.parametrize("way", [TOKEN, CERTIFICATE])
 def test_a_revoked_token_writes_nothing_whoever_was_asked(way: str) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     assert do(world, token())["ok"]
     assert do(world, c.SubmitTask("t", orchestration()), by(way))["ok"]
     assert do(world, c.RevokeToken("ci"), ROOT)["ok"]
@@ -129,13 +129,13 @@ def test_a_revoked_token_writes_nothing_whoever_was_asked(way: str) -> None:
 
 @pytest.mark.parametrize("scheduled", [False, True])
 def test_a_revoked_token_ends_what_it_has_begun_and_nothing_of_others(scheduled: bool) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     assert do(world, token())["ok"]
     assert do(world, token(TWO, "grace"))["ok"]
     assert do(world, c.SubmitTask("other", orchestration()), Caller("grace", "operator", "", f"{TOKEN}:{TWO}"))["ok"]
     if scheduled:
         due = world.now_ms + 1
-        assert do(world, c.SaveSchedule(Schedule("s", orchestration(), When(), next_ms=due)), by(TOKEN))["ok"]
+        assert do(world, c.SaveSchedule(Schedule("s", orchestration(), ScheduleTiming(), next_ms=due)), by(TOKEN))["ok"]
         task = do(world, c.FireSchedule(world.term, "s", due, due + 1, orchestration()))["task"]
     else:
         task = do(world, c.SubmitTask("t", orchestration(steps=(step("late", delay_before_seconds=9.0),))), by(TOKEN))[
@@ -150,15 +150,15 @@ def test_a_revoked_token_ends_what_it_has_begun_and_nothing_of_others(scheduled:
 
 
 def test_a_halt_is_logged_also_when_the_token_of_who_asked_has_ended_meanwhile() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.Halt("h", "enough", "n1"), by(TOKEN))["ok"]
     assert "h" in world.state.halts
     assert do(world, c.Resume(["h"]), by(TOKEN))["code"] == "unauthenticated"
 
 
 def test_tokens_that_have_ended_make_room() -> None:
-    world = World(1)
-    for place in range(limits.API_TOKENS):
+    world = StateMachineDriver(1)
+    for place in range(limits.MAX_API_TOKENS):
         assert do(world, token(f"{place:016}", f"t{place}", seconds=1))["ok"]
     assert do(world, token("f" * 16, "one-more"))["code"] == "refused"
     world.now_ms += 1_001
@@ -166,7 +166,7 @@ def test_tokens_that_have_ended_make_room() -> None:
 
 
 def test_a_clock_that_is_ahead_for_a_while_deletes_no_token() -> None:
-    world, right = World(1), World(1).now_ms
+    world, right = StateMachineDriver(1), StateMachineDriver(1).now_ms
     for command in (token(), c.CreateJoinToken(TWO, bytes(32), 60, False)):
         assert do(world, command)["ok"]
     world.now_ms = right + 40 * 86_400_000
@@ -182,15 +182,15 @@ def test_a_clock_that_is_ahead_for_a_while_deletes_no_token() -> None:
 
 
 def test_of_too_many_tokens_only_ended_ones_go_whatever_the_clock_says() -> None:
-    world, right = World(1), World(1).now_ms
-    for place in range(limits.JOIN_TOKENS):
+    world, right = StateMachineDriver(1), StateMachineDriver(1).now_ms
+    for place in range(limits.MAX_JOIN_TOKENS):
         assert do(world, c.CreateJoinToken(f"{place:016}", bytes(32), 1, False))["ok"]
     world.now_ms = right + 1_001
-    good = {f"{place:016}" for place in range(100, 100 + limits.JOIN_TOKENS)}
+    good = {f"{place:016}" for place in range(100, 100 + limits.MAX_JOIN_TOKENS)}
     for key in sorted(good):
         assert do(world, c.CreateJoinToken(key, bytes(32), 60, False))["ok"]
     world.now_ms = right + 40 * 86_400_000
-    for place in range(200, 200 + limits.JOIN_TOKENS):
+    for place in range(200, 200 + limits.MAX_JOIN_TOKENS):
         assert do(world, c.CreateJoinToken(f"{place:016}", bytes(32), 60, False))["ok"]
     assert good <= set(world.state.access.joins)
 
@@ -199,7 +199,7 @@ def test_of_too_many_tokens_only_ended_ones_go_whatever_the_clock_says() -> None
 
 
 def test_a_token_for_one_join_belongs_to_the_first_that_comes() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.CreateJoinToken(ONE, bytes(32), 60, True))["ok"]
     assert do(world, c.SpendJoinToken(ONE, "n2", "d2"))["ok"]
     assert do(world, c.SpendJoinToken(ONE, "n2", "d2"))["ok"]  # the same peer asks again
@@ -210,7 +210,7 @@ def test_a_token_for_one_join_belongs_to_the_first_that_comes() -> None:
 
 
 def test_a_token_for_an_hour_lets_many_join_and_ends_by_the_logs_clock() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.CreateJoinToken(ONE, bytes(32), 60, False))["ok"]
     for place in range(3):
         assert do(world, c.SpendJoinToken(ONE, f"m{place}", f"d{place}"))["ok"]
@@ -226,7 +226,7 @@ def admission(name: str = "n9", directory: str = "d9", key: str = OLD) -> c.Admi
 
 
 def test_a_node_is_known_again_by_the_key_with_which_it_was_admitted() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.TrustAuthority(OLD, "old"))["ok"]
     assert do(world, admission())["ok"]
     assert do(world, admission())["existing"]
@@ -240,7 +240,7 @@ def test_a_node_is_known_again_by_the_key_with_which_it_was_admitted() -> None:
 
 
 def test_the_data_directory_of_a_removed_node_is_not_admitted_again() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, admission())["ok"]
     assert do(world, c.RemoveNode("n9"))["ok"]
     assert "was removed" in do(world, admission())["error"]
@@ -251,14 +251,14 @@ def test_the_data_directory_of_a_removed_node_is_not_admitted_again() -> None:
 
 
 def test_a_removed_node_is_revoked_in_the_same_entry() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     assert do(world, c.RemoveNode("n2"))["ok"]
     assert set(world.state.access.revoked) == {"dir-n2"}
 
 
 def test_a_removed_node_stays_revoked_whatever_the_clock_says(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "REVOKED", 2)
-    world = World(4)
+    monkeypatch.setattr(limits, "MAX_REVOKED_DIRECTORIES", 2)
+    world = StateMachineDriver(4)
     assert do(world, c.RemoveNode("n4"))["ok"]
     world.now_ms += 400 * 86_400_000
     assert do(world, c.RemoveNode("n3"))["ok"]
@@ -271,12 +271,12 @@ def test_a_removed_node_stays_revoked_whatever_the_clock_says(monkeypatch: pytes
 # ---- CAs
 
 
-def trusted(world: World) -> list[str]:
+def trusted(world: StateMachineDriver) -> list[str]:
     return list(world.state.access.authorities)
 
 
 def test_a_ca_is_replaced_once_everybody_trusts_and_has_the_new_one() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     assert do(world, c.TrustAuthority(OLD, "old", only=True))["ok"]
     assert do(world, c.CreateJoinToken(ONE, bytes(32), 60, False))["ok"]
     for name in ("n1", "n2"):
@@ -297,7 +297,7 @@ def test_a_ca_is_replaced_once_everybody_trusts_and_has_the_new_one() -> None:
 
 
 def test_the_first_ca_ends_no_token_that_was_made_before_it_and_forgets_no_key() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.CreateJoinToken(ONE, bytes(32), 60, False))["ok"]
     assert do(world, admission())["ok"]
     assert do(world, c.TrustAuthority(OLD, "old", only=True))["ok"]
@@ -309,7 +309,7 @@ def test_the_first_ca_ends_no_token_that_was_made_before_it_and_forgets_no_key()
 
 
 def test_a_rotation_that_signs_nothing_yet_is_begun_anew_one_that_does_is_not() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.TrustAuthority(OLD, "old", only=True))["ok"]
     assert do(world, c.TrustAuthority(NEW, "new"))["ok"]
     assert do(world, c.TrustAuthority(NEW, "new"))["existing"]
@@ -321,7 +321,7 @@ def test_a_rotation_that_signs_nothing_yet_is_begun_anew_one_that_does_is_not() 
 
 
 def test_only_the_present_start_of_a_node_tells_of_its_certificates() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     assert do(world, c.TrustAuthority(OLD, "old"))["ok"]
     assert do(world, c.ReportIdentity("n1", 9, [OLD], OLD))["code"] == "not-found"
     assert do(world, c.ReportIdentity("n1", 1, [OLD, NEW], NEW))["ok"]
@@ -332,8 +332,8 @@ def test_only_the_present_start_of_a_node_tells_of_its_certificates() -> None:
 # ---- snapshots
 
 
-def full() -> World:
-    world = World(2)
+def full() -> StateMachineDriver:
+    world = StateMachineDriver(2)
     for command in (
         token(),
         c.TrustAuthority(OLD, "old", only=True),
@@ -355,9 +355,9 @@ def test_a_snapshot_holds_all_of_it() -> None:
 
 
 def test_a_snapshot_of_a_later_release_ends_this_peer() -> None:
-    parts = msgpack.unpackb(World(1).machine.snapshot())
+    parts = msgpack.unpackb(StateMachineDriver(1).machine.snapshot())
     parts[1] += 1
-    with pytest.raises(MachineUnusable, match="version") as caught:
+    with pytest.raises(HostEnvironmentError, match="version") as caught:
         ReplicatedState().restore(msgpack.packb(parts))
     assert "upgrade this peer" in caught.value.hint
 

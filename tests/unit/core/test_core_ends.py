@@ -8,7 +8,7 @@ from raftchaos import limits
 from raftchaos.core import admission
 from raftchaos.core import commands as c
 from raftchaos.core.judging.readings import ClientTrafficSource
-from raftchaos.model.mandate import Mandate
+from raftchaos.model.mandate import Impersonation
 from raftchaos.model.reasons.execution import (
     CancelRequested,
     DeadlinePassed,
@@ -21,14 +21,21 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.schedules import Freeze
 from raftchaos.model.statuses import ReasonCategory
-from tests.support.core.assertions import active_run, refused
-from tests.support.core.state_machine_driver import BAD, GOOD, World, orchestration, probe, step
+from tests.support.core.assertions import active_run, assert_refused
+from tests.support.core.state_machine_driver import (
+    PROBE_FAILED,
+    PROBE_PASSED,
+    StateMachineDriver,
+    orchestration,
+    probe,
+    step,
+)
 
 # ---- cancel, pause, halt
 
 
 def test_cancel_reverts_and_ends_without_a_verdict() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     active_run(world)
     assert world.must(c.CancelTask("t", "enough"))["status"] == "reverting"
     assert {run.status for run in world.state.runs_of("t")} == {RunStatus.REVERTING}
@@ -39,12 +46,12 @@ def test_cancel_reverts_and_ends_without_a_verdict() -> None:
         (CancelRequested("enough"),),
     )
     assert world.must(c.CancelTask("t"))["status"] == "cancelled"
-    refused(world.do(c.CancelTask("ghost")), "not-found")
+    assert_refused(world.do(c.CancelTask("ghost")), "not-found")
 
 
 @pytest.mark.parametrize("restored", [False, True])
 def test_time_does_not_go_back_while_a_task_goes_on(restored: bool) -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     active_run(world)
     world.now_ms += 10_000
     world.must(c.DrainNode("n1", False))
@@ -61,7 +68,7 @@ def test_time_does_not_go_back_while_a_task_goes_on(restored: bool) -> None:
 
 
 def test_what_a_task_ends_as_is_decided_once() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     active_run(world)
     world.must(c.CancelTask("t"))
     world.must(c.Halt("h", "", "n1"))
@@ -70,7 +77,7 @@ def test_what_a_task_ends_as_is_decided_once() -> None:
 
 
 def test_to_cancel_a_task_twice_loses_nothing_that_was_seen() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     active_run(world)
     for _ in range(5):
         world.now_ms += 1000
@@ -82,33 +89,33 @@ def test_to_cancel_a_task_twice_loses_nothing_that_was_seen() -> None:
 
 
 def test_a_task_that_needs_approval_waits_for_another_person() -> None:
-    world = World(1)
-    careful = orchestration(require_approval=True, steady_state=(probe(),), mandate=Mandate("bob"))
+    world = StateMachineDriver(1)
+    careful = orchestration(require_approval=True, steady_state=(probe(),), mandate=Impersonation("bob"))
     assert world.do(c.SubmitTask("t", careful), by="ada")["status"] == "awaitingApproval"
-    world.answers["answers"] = BAD
+    world.answers["answers"] = PROBE_FAILED
     world.pass_time(60)
     for same in ("ada", "bob"):
-        refused(world.do(c.ApproveTask("t"), by=same), "refused", "needs another person")
-    refused(world.do(c.ApproveTask("t")), "refused", "needs another person")
-    refused(world.do(c.PauseTask("t")), "refused", "waits for approval")
-    refused(world.do(c.ResumeTask("t")), "refused", "waits for approval")
-    world.answers["answers"] = GOOD
+        assert_refused(world.do(c.ApproveTask("t"), by=same), "refused", "needs another person")
+    assert_refused(world.do(c.ApproveTask("t")), "refused", "needs another person")
+    assert_refused(world.do(c.PauseTask("t")), "refused", "waits for approval")
+    assert_refused(world.do(c.ResumeTask("t")), "refused", "waits for approval")
+    world.answers["answers"] = PROBE_PASSED
     assert world.do(c.ApproveTask("t"), by="grace")["status"] == "pending"
     assert world.do(c.ApproveTask("t"), by="grace")["existing"]
     assert (world.finish("t").verdict, world.result("t").approved_by) == ("passed", "grace")
 
 
 def test_in_a_freeze_nobody_lets_a_task_begin() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration(require_approval=True))
     world.must(c.AddFreeze(Freeze("f", world.now_ms, world.now_ms + 60_000, "Christmas sale")))
-    refused(world.do(c.ApproveTask("t"), by="grace"), "refused", "Christmas sale")
+    assert_refused(world.do(c.ApproveTask("t"), by="grace"), "refused", "Christmas sale")
     world.now_ms += 60_000
     assert world.do(c.ApproveTask("t"), by="grace")["status"] == "pending"
 
 
 def test_a_step_waits_for_its_delay_after_the_approval() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     delayed = orchestration("parallel", step("one", delay_before_seconds=20.0), require_approval=True)
     world.do(c.SubmitTask("t", delayed), by="ada")
     world.pass_time(60)
@@ -120,7 +127,7 @@ def test_a_step_waits_for_its_delay_after_the_approval() -> None:
 
 
 def test_a_task_that_is_approved_late_has_all_its_time() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     slow = orchestration("parallel", step("one", 50), require_approval=True, deadline_seconds=60.0)
     world.do(c.SubmitTask("t", slow), by="ada")
     world.pass_time(40)
@@ -129,7 +136,7 @@ def test_a_task_that_is_approved_late_has_all_its_time() -> None:
 
 
 def test_a_task_that_nobody_approves_ends_at_its_deadline() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration(require_approval=True, deadline_seconds=60.0))
     result = world.finish("t")
     assert (result.status, result.verdict) == ("failed", "inconclusive")
@@ -140,21 +147,21 @@ def test_a_task_that_nobody_approves_ends_at_its_deadline() -> None:
 
 
 def test_pause_and_resume_are_idempotent_and_refused_at_the_end() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     active_run(world)
     world.must(c.PauseTask("t"))
     assert world.do(c.PauseTask("t"))["existing"]
     world.must(c.ResumeTask("t"))
     assert world.do(c.ResumeTask("t"))["existing"]
     world.must(c.CancelTask("t"))
-    refused(world.do(c.PauseTask("t")), "refused", "ending as cancelled")
-    refused(world.do(c.ResumeTask("t")), "refused", "ending as cancelled")
-    refused(world.do(c.PauseTask("ghost")), "not-found")
-    refused(world.do(c.ResumeTask("ghost")), "not-found")
+    assert_refused(world.do(c.PauseTask("t")), "refused", "ending as cancelled")
+    assert_refused(world.do(c.ResumeTask("t")), "refused", "ending as cancelled")
+    assert_refused(world.do(c.PauseTask("ghost")), "not-found")
+    assert_refused(world.do(c.ResumeTask("ghost")), "not-found")
 
 
 def test_a_pending_task_can_be_paused() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration())
     world.must(c.PauseTask("t"))
     world.pass_time(3)
@@ -164,31 +171,31 @@ def test_a_pending_task_can_be_paused() -> None:
 
 
 def test_a_task_is_not_paused_for_ever_again_and_again() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     active_run(world)
-    for _ in range(limits.PAUSED_RUNS + 1):
+    for _ in range(limits.MAX_PAUSED_RUNS + 1):
         result = world.do(c.PauseTask("t"))
         if not result["ok"]:
             break
         world.settle()
         world.must(c.ResumeTask("t"))
         world.settle()
-    refused(result, "refused", "paused too often")
+    assert_refused(result, "refused", "paused too often")
 
 
 def test_a_pause_that_the_snapshot_could_not_hold_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     active_run(world)
     reserved = world.state.tasks["t"].reserved
-    monkeypatch.setattr(limits, "SNAPSHOT_WORKING", admission.used(world.state) + 100)
-    refused(world.do(c.PauseTask("t")), "refused", "no space")
-    monkeypatch.setattr(limits, "SNAPSHOT_WORKING", admission.used(world.state) + 10_000)
+    monkeypatch.setattr(limits, "MAX_ACTIVE_STATE_BYTES", admission.used_bytes(world.state) + 100)
+    assert_refused(world.do(c.PauseTask("t")), "refused", "no space")
+    monkeypatch.setattr(limits, "MAX_ACTIVE_STATE_BYTES", admission.used_bytes(world.state) + 10_000)
     world.must(c.PauseTask("t"))
     assert world.state.tasks["t"].reserved > reserved
 
 
 def test_a_halt_ends_everything_and_is_lifted_by_its_name_only() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     active_run(world, "a")
     world.accept("b", orchestration())
     world.must(c.Halt("h1", "smoke", "n2"))
@@ -208,8 +215,8 @@ def test_a_halt_ends_everything_and_is_lifted_by_its_name_only() -> None:
 
 
 def test_lifted_halts_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "HALTS_LIFTED", 2)
-    world = World(1)
+    monkeypatch.setattr(limits, "MAX_LIFTED_HALTS", 2)
+    world = StateMachineDriver(1)
     for name in ("h1", "h2", "h3"):
         world.must(c.Halt(name, "", "n1"))
         world.must(c.Resume([name]))
@@ -220,15 +227,15 @@ def test_lifted_halts_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_task_does_not_finish_while_runs_are_open() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     active_run(world)
-    refused(world.do(c.FinishTask(1, "t")), "refused")
-    refused(world.do(c.FinishTask(1, "ghost")), "not-found")
-    refused(world.do(c.WindDownTask(1, "t", "completed")), "usage")
+    assert_refused(world.do(c.FinishTask(1, "t")), "refused")
+    assert_refused(world.do(c.FinishTask(1, "ghost")), "not-found")
+    assert_refused(world.do(c.WindDownTask(1, "t", "completed")), "usage")
 
 
 def test_a_fault_that_touched_nothing_proves_nothing() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     for node in world.nodes.values():
         node.touched = 0
     world.accept("t", orchestration())
@@ -239,14 +246,14 @@ def test_a_fault_that_touched_nothing_proves_nothing() -> None:
 
 
 def test_one_node_that_was_touched_is_evidence_enough() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.nodes["n1"].touched = 0
     world.accept("t", orchestration())
     assert world.finish("t").verdict == "observed"
 
 
 def test_a_step_that_was_cut_short_wherever_it_ran_proves_nothing() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 20)))
     world.pass_time(4)
     world.must(c.PauseTask("t"))
@@ -261,7 +268,7 @@ def test_a_step_that_was_cut_short_wherever_it_ran_proves_nothing() -> None:
 
 
 def test_a_pause_with_nothing_left_to_do_cuts_nothing_short() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 10)))
     world.pass_time(9.95, tick=0.05)
     world.must(c.PauseTask("t"))
@@ -273,7 +280,7 @@ def test_a_pause_with_nothing_left_to_do_cuts_nothing_short() -> None:
 
 
 def test_a_step_that_ran_nowhere_proves_nothing() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 5), step("two", 5)))
     world.pass_time(3)
     world.must(c.DrainNode("n1", True))

@@ -17,20 +17,20 @@ from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core import snapshot
 from raftchaos.core.applying import apply as apply_module
-from raftchaos.core.applying.draft import Draft
+from raftchaos.core.applying.draft import Transaction
 from raftchaos.core.events import EventLog
-from raftchaos.core.interfaces import Entry, StateMachine
+from raftchaos.core.interfaces import CommittedEntry, StateMachine
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.request_window import RequestWindow
-from raftchaos.errors import MachineUnusable
+from raftchaos.core.request_window import ResultCache
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.resolved import TargetRule
-from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 
-def busy_world() -> World:
+def busy_world() -> StateMachineDriver:
     """A state that holds something of everything."""
-    world = World(4)
+    world = StateMachineDriver(4)
     world.accept("done", orchestration("parallel", step("one", 5)))
     world.finish("done")
     world.nodes["n1"].stuck = True
@@ -56,7 +56,7 @@ def test_it_is_what_the_log_drives() -> None:
 
 
 def test_a_repeated_request_changes_nothing_and_is_answered_the_same() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration())
     world.plan()
     ask = c.StartRun("t/1/0/n1/1", "n1", 1, "dir-n1", ["proxy:web"])
@@ -71,7 +71,7 @@ def test_a_repeated_request_changes_nothing_and_is_answered_the_same() -> None:
 
 
 def test_a_refusal_is_repeated_too() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.must(c.Halt("h", "", "n1"))
     assert not world.submit("t", orchestration())["ok"]
     world.must(c.Resume(["h"]))
@@ -83,7 +83,7 @@ def test_a_refusal_is_repeated_too() -> None:
 
 
 def test_requests_of_a_removed_node_are_forgotten() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.do(c.UpdateProxies("n1", 1, ["a"]), "n1:1:1")
     world.must(c.RemoveNode("n1"))
     world.must(world.registration("n1", directory="new"))
@@ -92,22 +92,22 @@ def test_requests_of_a_removed_node_are_forgotten() -> None:
 
 
 def test_the_window_always_remembers_half_and_never_more_than_all() -> None:
-    window = RequestWindow()
-    for place in range(limits.REQUESTS_REMEMBERED * 2):
+    window = ResultCache()
+    for place in range(limits.MAX_DEDUP_REQUESTS * 2):
         window.remember(f"r{place}", {"ok": True, "n": place})
-        assert len(window) <= limits.REQUESTS_REMEMBERED
-    newest = limits.REQUESTS_REMEMBERED * 2
-    for place in range(newest - limits.REQUESTS_REMEMBERED // 2, newest):
+        assert len(window) <= limits.MAX_DEDUP_REQUESTS
+    newest = limits.MAX_DEDUP_REQUESTS * 2
+    for place in range(newest - limits.MAX_DEDUP_REQUESTS // 2, newest):
         assert window.find(f"r{place}") == {"ok": True, "n": place}
     assert window.find("r0") is None
 
 
 def test_the_window_is_bounded_in_bytes() -> None:
-    window = RequestWindow()
+    window = ResultCache()
     for place in range(3000):
         window.remember(f"r{place}", {"ok": False, "error": "x" * 1000})
     older, younger = window.generations()
-    assert sum(len(key) + len(value) for key, value in older + younger) <= limits.REQUESTS_BYTES
+    assert sum(len(key) + len(value) for key, value in older + younger) <= limits.MAX_DEDUP_BYTES
 
 
 def test_a_snapshot_gives_back_the_same_state_and_hash() -> None:
@@ -137,7 +137,7 @@ def test_a_restored_replica_goes_on_like_the_others() -> None:
 
 
 def test_entries_that_a_snapshot_holds_are_not_applied_again() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     known = world.do(c.DrainNode("n1", True), "n2:1:1")
     other = ReplicatedState()
     other.restore(world.machine.snapshot())
@@ -187,7 +187,7 @@ def test_a_damaged_part_is_refused_and_changes_nothing(index: int, value: Any) -
     place = index + 2
     if value in {13: (["x"],), 4: ("x",)}.get(place, ()):
         return  # another believable value
-    world = World(1)
+    world = StateMachineDriver(1)
     before = world.machine.state_hash()
     with pytest.raises(ValueError):
         world.machine.restore(_damaged(place, value))
@@ -205,35 +205,37 @@ def test_a_snapshot_that_contradicts_itself_is_refused() -> None:
     world = busy_world()
     run = next(iter(world.state.runs.values()))
     lonely = replace(world.state, tasks={}, runs={run.id: run})
-    data = snapshot.pack(snapshot.Snapshot(5, lonely, RequestWindow()))
+    data = snapshot.pack(snapshot.Snapshot(5, lonely, ResultCache()))
     with pytest.raises(ValueError, match="belongs to no unfinished task"):
         snapshot.unpack(data)
 
 
 def test_a_command_of_a_newer_release_stops_the_peer_and_changes_nothing() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     before, index = world.state, world.machine.applied_index
     unknown = bytes(msgpack.packb([c.VERSION, "teleportNode", {"name": "n1"}]))
-    result = world.machine.apply(Entry(index + 1, 1, "r1", START_MS, unknown))
+    result = world.machine.apply(CommittedEntry(index + 1, 1, "r1", START_MS, unknown))
     assert not result["ok"]
-    assert "teleportNode" in world.machine.incompatible
-    assert "upgrade" in world.machine.incompatible
-    world.machine.apply(Entry(index + 2, 1, "r2", START_MS, c.encode(c.DrainNode("n1", True))))
+    assert "teleportNode" in world.machine.incompatibility
+    assert "upgrade" in world.machine.incompatibility
+    world.machine.apply(CommittedEntry(index + 2, 1, "r2", START_MS, c.encode(c.DrainNode("n1", True))))
     assert world.state is before
     assert world.machine.applied_index == index
     assert world.machine.state_hash()
-    with pytest.raises(MachineUnusable, match="teleportNode"):  # as that of a later index it would hide what it lacks
+    with pytest.raises(
+        HostEnvironmentError, match="teleportNode"
+    ):  # as that of a later index it would hide what it lacks
         world.machine.snapshot()
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1\xff", b"\x01", msgpack.packb([c.VERSION, "drainNode", {"name": "x"}])])
 def test_what_is_no_command_is_answered_and_passed_over(data: bytes) -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     index = world.machine.applied_index + 1
-    result = world.machine.apply(Entry(index, 1, "r", START_MS, data))
+    result = world.machine.apply(CommittedEntry(index, 1, "r", START_MS, data))
     assert result["code"] == "usage"
     assert world.machine.applied_index == index
-    assert not world.machine.incompatible
+    assert not world.machine.incompatibility
 
 
 @pytest.mark.parametrize("depth", [100, 1000, 1015])
@@ -242,13 +244,13 @@ def test_what_is_nested_too_deeply_is_refused_like_anything_else(depth: int) -> 
     fields = [msgpack.packb(c.VERSION), msgpack.packb(c.SubmitTask.kind), b"\x82", msgpack.packb("id")]
     fields += [msgpack.packb("t"), msgpack.packb("orchestration"), b"\x81\xa1a" * depth, b"\x80"]
     machine = ReplicatedState()
-    answer = machine.apply(Entry(1, 1, "n1:1:1", START_MS, b"\x94" + b"".join(fields) + b"\xc0"))
-    assert (answer["code"], machine.applied_index, machine.incompatible) == ("usage", 1, "")
+    answer = machine.apply(CommittedEntry(1, 1, "n1:1:1", START_MS, b"\x94" + b"".join(fields) + b"\xc0"))
+    assert (answer["code"], machine.applied_index, machine.incompatibility) == ("usage", 1, "")
 
 
 def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:
     """Peers may run different releases of Python, and each knows more characters: `repr` shows them differently."""
-    world = World(1)
+    world = StateMachineDriver(1)
     world.nodes["n1"].touched = 0
     world.accept("t", orchestration("parallel", step("\ue000")))
     assert world.finish("t").reason == "no evidence: latency of the step '\ue000' touched nothing"
@@ -256,20 +258,22 @@ def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:
 
 
 def test_a_defect_is_answered_alike_everywhere_and_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_draft: Draft, _command: c.DrainNode) -> dict[str, Any]:
+    def broken(_draft: Transaction, _command: c.DrainNode) -> dict[str, Any]:
         raise ZeroDivisionError("oops")
 
-    machine = World(1).machine
+    machine = StateMachineDriver(1).machine
     before = machine.state
     monkeypatch.setitem(apply_module.HANDLERS, c.DrainNode, broken)
-    result = machine.apply(Entry(machine.applied_index + 1, 1, "r", START_MS, c.encode(c.DrainNode("n1", True))))
+    result = machine.apply(
+        CommittedEntry(machine.applied_index + 1, 1, "r", START_MS, c.encode(c.DrainNode("n1", True)))
+    )
     assert result["code"] == "internal"
     assert machine.state is before
     assert "oops" in machine.defects[-1]
 
 
 def test_events_tell_what_happened_in_order() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 5)))
     world.finish("t")
     events = world.machine.events.after(0, 0)
@@ -289,16 +293,16 @@ def test_events_tell_what_happened_in_order() -> None:
 def test_the_event_log_knows_what_it_no_longer_has() -> None:
     log = EventLog(capacity=3)
     log.add(Event(index, 0, EventType.HALTED, 0) for index in range(1, 6))
-    assert log.floor == (2, 0)
+    assert log.last_dropped_position == (2, 0)
     assert [event.index for event in log.after(3, 0)] == [4, 5]
-    assert log.last == (5, 0)
-    log.restart(9)
+    assert log.last_position == (5, 0)
+    log.reset(9)
     assert log.after(0, 0) == []
-    assert log.floor > (9, 0)
+    assert log.last_dropped_position > (9, 0)
 
 
 def test_a_subscriber_that_raises_is_ended_and_told() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     seen: list[Event] = []
 
     def broken(_event: Event) -> None:
@@ -306,7 +310,7 @@ def test_a_subscriber_that_raises_is_ended_and_told() -> None:
 
     world.machine.events.subscribe(broken)
     cancel = world.machine.events.subscribe(seen.append)
-    entry = Entry(world.machine.applied_index + 1, 1, "", START_MS, c.encode(c.Halt("h", "", "n1")))
+    entry = CommittedEntry(world.machine.applied_index + 1, 1, "", START_MS, c.encode(c.Halt("h", "", "n1")))
     world.machine.apply(entry)
     assert len(seen) == 1
     assert "KeyError" in world.machine.defects[-1]
@@ -355,7 +359,7 @@ def test_the_same_log_gives_the_same_state_answers_plans_and_events_with_any_has
 
 
 def test_states_are_never_changed_once_they_are_published() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     kept: list[tuple[Any, Any]] = []
     world.accept("t", orchestration("peerToPeer", step("one", 5), targets=TargetRule(count=2)))
     for _ in range(20):

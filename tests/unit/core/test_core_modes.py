@@ -9,12 +9,12 @@ from raftchaos.model.reasons.execution import StepFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import SafetyLimits, TargetRule
 from raftchaos.model.statuses import NOT_REQUESTED, ReasonCategory
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason
 
 
 def test_parallel_runs_each_step_everywhere_with_a_barrier() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", step("one", 10), step("two", 5, delay_before_seconds=2)))
     assert world.finish("t").verdict == "observed"
     assert world.timeline("active", "succeeded", "completed") == [
@@ -35,7 +35,7 @@ def test_parallel_runs_each_step_everywhere_with_a_barrier() -> None:
 
 
 def test_parallel_passes_the_barrier_without_a_lost_node_and_fails() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", step("one", 10), step("two", 5)))
     world.pass_time(4)
     world.fail("n2")
@@ -57,7 +57,7 @@ def test_parallel_passes_the_barrier_without_a_lost_node_and_fails() -> None:
 @pytest.mark.parametrize("mode", ["parallel", "sequential"])
 def test_a_drained_node_may_be_restarted_amid_a_task(mode: str) -> None:
     """Its peer is away longer than the leader waits for it."""
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration(mode, step("one", 10), step("two", 5, delay_before_seconds=5)))
     world.pass_time(4)
     world.must(c.DrainNode("n2", True))
@@ -68,7 +68,7 @@ def test_a_drained_node_may_be_restarted_amid_a_task(mode: str) -> None:
 
 
 def test_parallel_ignores_a_lost_node_where_the_step_says_so() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", step("one", 10, continue_on_failure=True)))
     world.pass_time(4)
     world.fail("n2")
@@ -76,7 +76,7 @@ def test_parallel_ignores_a_lost_node_where_the_step_says_so() -> None:
 
 
 def test_a_fault_that_fails_ends_the_task_and_reverts_the_others() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.nodes["n2"].fails.add(0)
     world.accept("t", orchestration("parallel", step("one", 10), step("two", 5)))
     result = world.finish("t")
@@ -96,7 +96,7 @@ def test_a_fault_that_fails_ends_the_task_and_reverts_the_others() -> None:
 
 
 def test_a_fault_that_fails_is_ignored_where_the_step_says_so() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.nodes["n2"].fails.add(0)
     world.accept("t", orchestration("parallel", step("one", 10, continue_on_failure=True), step("two", 5)))
     assert world.finish("t").status == "completed"
@@ -104,7 +104,7 @@ def test_a_fault_that_fails_is_ignored_where_the_step_says_so() -> None:
 
 
 def test_sequential_takes_one_node_after_the_other_through_the_whole_list() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("sequential", step("one", 4), step("two", 3, delay_before_seconds=1)))
     assert world.finish("t").verdict == "observed"
     assert world.timeline("active", "succeeded") == [
@@ -124,7 +124,7 @@ def test_sequential_takes_one_node_after_the_other_through_the_whole_list() -> N
 
 
 def test_sequential_does_not_move_the_list_of_a_lost_node() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("sequential", step("one", 4), step("two", 3)))
     world.pass_time(5)
     world.nodes["n1"].up = False  # cut off: nothing is known yet, and nothing may start elsewhere
@@ -146,7 +146,7 @@ def test_sequential_does_not_move_the_list_of_a_lost_node() -> None:
 
 
 def test_leader_assigned_gives_each_step_to_the_least_loaded_node() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("a", orchestration("leaderAssigned", step("one", 10)))
     world.accept("b", orchestration("leaderAssigned", step("one", 10), step("two", 5)))
     world.finish("b")
@@ -158,7 +158,7 @@ def test_leader_assigned_gives_each_step_to_the_least_loaded_node() -> None:
 
 
 def test_leader_assigned_moves_a_lost_step_to_another_node() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("leaderAssigned", step("one", 10), step("two", 5)))
     world.pass_time(3)
     world.fail("n1")
@@ -174,7 +174,7 @@ def test_leader_assigned_moves_a_lost_step_to_another_node() -> None:
 
 
 def test_leader_assigned_prefers_another_node_to_the_one_that_lost_it() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("leaderAssigned", step("one", 10)))
     world.pass_time(3)
     world.restart("n1")
@@ -186,7 +186,7 @@ def test_leader_assigned_prefers_another_node_to_the_one_that_lost_it() -> None:
 
 
 def test_leader_assigned_gives_up_after_its_retries() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("leaderAssigned", step("one", 10, retries=1), step("two", 5)))
     world.pass_time(1)
     world.fail("n1")
@@ -202,7 +202,7 @@ def test_leader_assigned_gives_up_after_its_retries() -> None:
 
 @pytest.mark.parametrize("mode", ["leaderAssigned", "peerToPeer"])
 def test_a_step_goes_to_a_node_that_finds_a_target(mode: str) -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     for name in ("n1", "n2", "n4"):
         world.nodes[name].blind = True
     world.accept("t", orchestration(mode, step("one", 10, retries=0)))
@@ -211,7 +211,7 @@ def test_a_step_goes_to_a_node_that_finds_a_target(mode: str) -> None:
 
 
 def test_leader_assigned_ends_when_no_node_finds_a_target() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     for node in world.nodes.values():
         node.blind = True
     world.accept("t", orchestration("leaderAssigned", step("one", 10)))
@@ -223,7 +223,7 @@ def test_leader_assigned_ends_when_no_node_finds_a_target() -> None:
 
 
 def test_leader_assigned_without_any_node_is_skipped_in_time() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration("leaderAssigned", step("one", 10, retries=0)))
     for name in ("n1", "n2"):
         world.fail(name)
@@ -233,7 +233,7 @@ def test_leader_assigned_without_any_node_is_skipped_in_time() -> None:
 
 
 def test_peer_to_peer_the_first_in_the_log_takes_it() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("peerToPeer", step("one", 10), targets=TargetRule(count=2)))
     world.plan()
     runs = world.state.runs_of("t")
@@ -252,7 +252,7 @@ def test_peer_to_peer_the_first_in_the_log_takes_it() -> None:
 
 
 def test_peer_to_peer_offers_again_what_its_taker_lost() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("peerToPeer", step("one", 10), targets=TargetRule(count=2)))
     world.pass_time(3)
     world.fail("n1")
@@ -268,7 +268,7 @@ def test_peer_to_peer_offers_again_what_its_taker_lost() -> None:
 
 
 def test_peer_to_peer_an_offer_that_nobody_takes_is_skipped_in_time() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration("peerToPeer", step("one", 10), step("two", 5)))
     for node in world.nodes.values():
         node.asks = False
@@ -278,7 +278,7 @@ def test_peer_to_peer_an_offer_that_nobody_takes_is_skipped_in_time() -> None:
 
 
 def test_pause_cuts_a_run_short_and_resume_gives_it_the_time_that_is_left() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 10)))
     world.pass_time(4)
     world.must(c.PauseTask("t"))
@@ -294,7 +294,7 @@ def test_pause_cuts_a_run_short_and_resume_gives_it_the_time_that_is_left() -> N
 
 
 def test_a_paused_task_ends_at_its_deadline() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 10), deadline_seconds=30))
     world.pass_time(4)
     world.must(c.PauseTask("t"))
@@ -304,7 +304,7 @@ def test_a_paused_task_ends_at_its_deadline() -> None:
 
 
 def test_a_task_that_waits_for_the_limits_of_another_is_not_skipped() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     one_node = SafetyLimits(max_nodes=1)
     world.accept("a", orchestration("leaderAssigned", step("one", 20), limits=one_node))
     world.accept("b", orchestration("leaderAssigned", step("one", 5)))

@@ -17,22 +17,22 @@ from raftchaos.core.access import Access, ApiToken, JoinToken, NodeIdentity, Tru
 from raftchaos.core.applying import transitions
 from raftchaos.core.judging.verdict import Conclusion, conclude, step_failure
 from raftchaos.core.notices import Notice
-from raftchaos.core.planning.timing import nobody_asks
+from raftchaos.core.planning.timing import is_offer_expired
 from raftchaos.core.progress import Progress, SlotState, slot_state, slots
-from raftchaos.core.request_window import RequestWindow
+from raftchaos.core.request_window import ResultCache
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.judged import Judged
+from raftchaos.model.judged import Evaluation
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import ContinuedWithoutNodes, FaultTouchedNothing, NoNodeMatched, StepIncomplete
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotCheckedDuringFaults, SearchExposure
 from raftchaos.model.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
-from raftchaos.model.runs import LIVE, Run, RunId, RunStatus
-from raftchaos.model.statuses import FINAL, ReasonCategory, TaskStatus, Verdict
+from raftchaos.model.runs import LIVE_RUN_STATUSES, Run, RunId, RunStatus
+from raftchaos.model.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.tasks import Task
-from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 
 def _nodes(*names: str, **labels: str) -> dict[str, Node]:
@@ -47,18 +47,18 @@ def test_a_smaller_part_is_within_a_larger_one_and_nodes_keep_their_place() -> N
     chosen = {}
     for percent in (10, 30, 50, 100):
         document = orchestration(targets=TargetRule(percent=percent))
-        chosen[percent] = set(targeting.choose(_nodes(*names), document).names)
+        chosen[percent] = set(targeting.select_nodes(_nodes(*names), document).names)
         assert len(chosen[percent]) == percent
     assert chosen[10] < chosen[30] < chosen[50] < chosen[100]
     without = [name for name in names if name not in chosen[10]]
-    assert targeting.by_hash(7, names)[:10] != targeting.by_hash(8, names)[:10]
-    assert targeting.by_hash(7, without) == [name for name in targeting.by_hash(7, names) if name in without]
+    assert targeting.sort_by_hash(7, names)[:10] != targeting.sort_by_hash(8, names)[:10]
+    assert targeting.sort_by_hash(7, without) == [name for name in targeting.sort_by_hash(7, names) if name in without]
 
 
 @pytest.mark.parametrize(("percent", "expected"), [(1, 1), (33, 1), (34, 2), (50, 2), (67, 3), (100, 3)])
 def test_a_part_of_the_targets_is_rounded_up(percent: int, expected: int) -> None:
     document = orchestration(targets=TargetRule(percent=percent))
-    assert len(targeting.choose(_nodes("a", "b", "c"), document).names) == expected
+    assert len(targeting.select_nodes(_nodes("a", "b", "c"), document).names) == expected
 
 
 @pytest.mark.parametrize(("percent", "expected"), [(0, 1), (1, 1), (33, 1), (34, 1), (67, 2), (100, 3)])
@@ -67,7 +67,7 @@ def test_a_limit_is_rounded_down_and_at_least_one(percent: int, expected: int) -
 
 
 def test_the_smaller_limit_holds() -> None:
-    assert targeting.max_nodes(SafetyLimits(), 3) == limits.NODES
+    assert targeting.max_nodes(SafetyLimits(), 3) == limits.MAX_NODES
     assert targeting.max_nodes(SafetyLimits(max_nodes=2, max_percent=100), 3) == 2
     assert targeting.max_nodes(SafetyLimits(max_nodes=3, max_percent=50), 4) == 2
 
@@ -75,19 +75,19 @@ def test_the_smaller_limit_holds() -> None:
 def test_a_selector_needs_all_of_its_labels() -> None:
     nodes = {**_nodes("a", zone="eu", tier="web"), **_nodes("b", zone="eu")}
     rule = TargetRule(selector={"zone": "eu", "tier": "web"})
-    assert targeting.choose(nodes, orchestration(targets=rule)).names == ("a",)
+    assert targeting.select_nodes(nodes, orchestration(targets=rule)).names == ("a",)
     every = TargetRule(selector={"zone": "eu"}, count=5)
-    assert targeting.choose(nodes, orchestration(targets=every)).names == ("a", "b")
+    assert targeting.select_nodes(nodes, orchestration(targets=every)).names == ("a", "b")
 
 
 def test_takers_are_chosen_from_all_that_match() -> None:
     document = orchestration("peerToPeer", targets=TargetRule(count=2))
-    assert targeting.choose(_nodes("a", "b", "c"), document).names == ("a", "b", "c")
+    assert targeting.select_nodes(_nodes("a", "b", "c"), document).names == ("a", "b", "c")
 
 
 def test_the_faults_on_proxies_are_those_of_the_catalogue() -> None:
     on_proxies = {name for name, fault in FAULTS.items() if "proxy" in fault.needs}
-    assert on_proxies >= capability.ON_PROXIES
+    assert on_proxies >= capability.PROXY_FAULT_TYPES
 
 
 # ---- bounds
@@ -95,13 +95,13 @@ def test_the_faults_on_proxies_are_those_of_the_catalogue() -> None:
 
 @pytest.mark.parametrize("mode", ["parallel", "leaderAssigned", "peerToPeer"])
 def test_what_is_reserved_for_a_task_holds_the_largest_that_it_can_become(mode: str) -> None:
-    names = [f"n{place}".ljust(limits.NAME, "x") for place in range(4)]
-    nodes = {name: Node(name, 1, "d", "a:1", "a:2", proxies=("p" * limits.NAME,)) for name in names}
+    names = [f"n{place}".ljust(limits.MAX_NAME_LENGTH, "x") for place in range(4)]
+    nodes = {name: Node(name, 1, "d", "a:1", "a:2", proxies=("p" * limits.MAX_NAME_LENGTH,)) for name in names}
     steps = [step(f"s{place}", 5, retries=2) for place in range(5)]
     document = orchestration(mode, *steps, targets=TargetRule(count=2))
-    task = Task("t" * limits.TASK_ID, document, tuple(names), limits.NODES, START_MS, START_MS)
+    task = Task("t" * limits.MAX_TASK_ID_LENGTH, document, tuple(names), limits.MAX_NODES, START_MS, START_MS)
     state = ClusterState(tasks={task.id: task})
-    empty = len(snapshot.pack(snapshot.Snapshot(0, ClusterState(), RequestWindow())))
+    empty = len(snapshot.pack(snapshot.Snapshot(0, ClusterState(), ResultCache())))
     attempts = 1 if mode == "parallel" else 3
     runs = {}
     for index in range(5):
@@ -109,69 +109,84 @@ def test_what_is_reserved_for_a_task_holds_the_largest_that_it_can_become(mode: 
             for attempt in range(1, attempts + 1):
                 key = RunId(task.id, 1, index, slot if mode == "parallel" else f"{slot}{index}".ljust(63, "y"), attempt)
                 runs[key] = _largest_run(key, names[0])
-    packed = len(snapshot.pack(snapshot.Snapshot(0, replace(state, runs=runs), RequestWindow())))
-    assert packed - empty <= admission.reserve(task, nodes)
+    packed = len(snapshot.pack(snapshot.Snapshot(0, replace(state, runs=runs), ResultCache())))
+    assert packed - empty <= admission.max_task_bytes(task, nodes)
 
 
 def _largest_run(key: RunId, node: str) -> Run:
     big = 2**62
-    counts = {f"{place}".ljust(limits.EFFECT_NAME, "c"): big for place in range(limits.EFFECT_COUNTS)}
+    counts = {f"{place}".ljust(limits.MAX_EFFECT_NAME_LENGTH, "c"): big for place in range(limits.MAX_EFFECT_COUNTERS)}
     return Run(
-        key, RunStatus.REVERT_FAILED, node, big, (), big, big, big, big, big, 1.5, "r" * limits.RUN_REASON, (counts,)
+        key,
+        RunStatus.REVERT_FAILED,
+        node,
+        big,
+        (),
+        big,
+        big,
+        big,
+        big,
+        big,
+        1.5,
+        "r" * limits.MAX_RUN_REASON_BYTES,
+        (counts,),
     )
 
 
 def test_the_largest_state_fits_a_snapshot() -> None:
-    window = RequestWindow()
-    for place in range(limits.REQUESTS_REMEMBERED):
+    window = ResultCache()
+    for place in range(limits.MAX_DEDUP_REQUESTS):
         window.remember(f"{place}".rjust(40, "r"), {"ok": False, "error": "x" * 1000})
     halts = {}
-    for place in range(limits.HALTS):
-        name = f"{place}".rjust(limits.TASK_ID, "h")
-        halts[name] = HaltRecord(name, "r" * limits.REASON, "n" * limits.NAME, START_MS)
+    for place in range(limits.MAX_ACTIVE_HALTS):
+        name = f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "h")
+        halts[name] = HaltRecord(name, "r" * limits.MAX_REASON_LENGTH, "n" * limits.MAX_NAME_LENGTH, START_MS)
     state = ClusterState(
-        finished={f"{place}".rjust(limits.TASK_ID, "t"): b"x" * limits.TASK_ENCODED for place in range(1000)},
-        forgotten={place.to_bytes(8, "big"): None for place in range(limits.TASK_IDS_REMEMBERED)},
+        finished={
+            f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "t"): b"x" * limits.MAX_FINISHED_TASK_BYTES
+            for place in range(1000)
+        },
+        forgotten={place.to_bytes(8, "big"): None for place in range(limits.MAX_RETIRED_TASK_IDS)},
         halts=halts,
-        lifted={f"{place}".rjust(limits.TASK_ID, "l"): None for place in range(limits.HALTS_LIFTED)},
+        lifted={f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "l"): None for place in range(limits.MAX_LIFTED_HALTS)},
         access=_largest_access(),
-        notices={f"{place}": _largest_notice(place) for place in range(limits.NOTICES)},
+        notices={f"{place}": _largest_notice(place) for place in range(limits.MAX_PENDING_NOTICES)},
     )
     packed = snapshot.pack(snapshot.Snapshot(2**60, state, window))
-    assert len(packed) + limits.SNAPSHOT_WORKING <= limits.SNAPSHOT
+    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES <= limits.MAX_SNAPSHOT_BYTES
 
 
 def _largest_notice(place: int) -> Notice:
-    name, task = "n" * limits.NAME, "t" * limits.TASK_ID
+    name, task = "n" * limits.MAX_NAME_LENGTH, "t" * limits.MAX_TASK_ID_LENGTH
     run = str(RunId(task, 1, 199, name, 99_999))
-    names = tuple(f"{each}".rjust(limits.NAME, "r") for each in range(limits.NOTIFIERS))
-    why = "r" * limits.NOTICE_REASON
+    names = tuple(f"{each}".rjust(limits.MAX_NAME_LENGTH, "r") for each in range(limits.MAX_NOTIFIERS))
+    why = "r" * limits.MAX_NOTICE_REASON_BYTES
     return Notice(f"{2**60}-{place}", "revertFailed", 2**60, task, run, name, "revertFailed", "", why, name, names)
 
 
 def _largest_access() -> Access:
-    name, big = "n" * limits.NAME, 2**60
+    name, big = "n" * limits.MAX_NAME_LENGTH, 2**60
     tokens = {
         f"{place:016}": ApiToken(f"{place:016}", name, "operator", bytes(32), big, big, name)
-        for place in range(limits.API_TOKENS)
+        for place in range(limits.MAX_API_TOKENS)
     }
     joins = {
         f"{place:016}": JoinToken(f"{place:016}", bytes(32), big, big, True, name, name, name)
-        for place in range(limits.JOIN_TOKENS)
+        for place in range(limits.MAX_JOIN_TOKENS)
     }
     marks = ("a" * 64, "b" * 64)
     return Access(
         tokens=tokens,
         joins=joins,
-        authorities={mark: TrustedAuthority(mark, "x" * limits.AUTHORITY) for mark in marks},
+        authorities={mark: TrustedAuthority(mark, "x" * limits.MAX_PEM_LENGTH) for mark in marks},
         signer=marks[0],
         identities={
-            f"{place}".rjust(limits.NAME, "n"): NodeIdentity(
-                f"{place}".rjust(limits.NAME, "n"), marks, marks[0], marks[0]
+            f"{place}".rjust(limits.MAX_NAME_LENGTH, "n"): NodeIdentity(
+                f"{place}".rjust(limits.MAX_NAME_LENGTH, "n"), marks, marks[0], marks[0]
             )
-            for place in range(limits.NODES)
+            for place in range(limits.MAX_NODES)
         },
-        revoked={f"{place:032}": big for place in range(limits.REVOKED)},
+        revoked={f"{place:032}": big for place in range(limits.MAX_REVOKED_DIRECTORIES)},
     )
 
 
@@ -179,22 +194,24 @@ def _largest_access() -> Access:
 
 
 def test_the_tables_hold_together() -> None:
-    left = {move.before for move in transitions.RUN_MOVES if move.before}
-    reached = {move.after for move in transitions.RUN_MOVES}
+    left = {move.before for move in transitions.RUN_TRANSITIONS if move.before}
+    reached = {move.after for move in transitions.RUN_TRANSITIONS}
     assert reached == set(RunStatus)
-    assert left == {RunStatus.PLANNED, *LIVE}
-    ends = {move.after for move in transitions.TASK_MOVES} - {move.before for move in transitions.TASK_MOVES}
-    assert ends == FINAL
-    for moves in (transitions.RUN_MOVES, transitions.TASK_MOVES):
+    assert left == {RunStatus.PLANNED, *LIVE_RUN_STATUSES}
+    ends = {move.after for move in transitions.TASK_TRANSITIONS} - {
+        move.before for move in transitions.TASK_TRANSITIONS
+    }
+    assert ends == FINAL_TASK_STATUSES
+    for moves in (transitions.RUN_TRANSITIONS, transitions.TASK_TRANSITIONS):
         assert len(set(moves)) == len(moves)
         assert all(move.cause in c.KINDS for move in moves)
 
 
 def test_a_move_that_is_not_in_the_table_is_a_defect() -> None:
-    assert transitions.run_may(RunStatus.PLANNED, "startRun", RunStatus.GRANTED)
-    with pytest.raises(transitions.IllegalMove, match="from skipped to granted because of startRun"):
+    assert transitions.is_legal_for_run(RunStatus.PLANNED, "startRun", RunStatus.GRANTED)
+    with pytest.raises(transitions.IllegalTransitionError, match="from skipped to granted because of startRun"):
         transitions.check_run(RunStatus.SKIPPED, "startRun", RunStatus.GRANTED)
-    with pytest.raises(transitions.IllegalMove):
+    with pytest.raises(transitions.IllegalTransitionError):
         transitions.check_task(TaskStatus.COMPLETED, "halt", TaskStatus.HALTED)
 
 
@@ -207,8 +224,10 @@ def _finished(
     names = tuple(f"n{place:0{name - 1}}" for place in range(nodes))
     several = tuple(ResolvedFault("latency", {"latencyMs": 1.0}) for _ in range(faults))
     document = orchestration("parallel", *(step(f"step {place}", 5, faults=several) for place in range(steps)))
-    proxies = tuple(f"{place:0{limits.PROXY_NAME}}" for place in range(services))
-    task = Task("task-1", document, names, limits.NODES, START_MS, START_MS + 1, started_ms=START_MS, services=proxies)
+    proxies = tuple(f"{place:0{limits.MAX_PROXY_NAME_LENGTH}}" for place in range(services))
+    task = Task(
+        "task-1", document, names, limits.MAX_NODES, START_MS, START_MS + 1, started_ms=START_MS, services=proxies
+    )
     runs = [
         Run(
             RunId("task-1", 1, place, node, 1),
@@ -221,9 +240,9 @@ def _finished(
         for node in names
     ]
     end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, Explanation.of(None, NoNodeMatched()))
-    data = history.summarize(Progress(task, runs), end, Judged(), START_MS + 9)
-    assert len(data) <= limits.TASK_ENCODED
-    return history.load(data)
+    data = history.summarize(Progress(task, runs), end, Evaluation(), START_MS + 9)
+    assert len(data) <= limits.MAX_FINISHED_TASK_BYTES
+    return history.decode_summary(data)
 
 
 def test_a_small_task_is_remembered_whole() -> None:
@@ -236,13 +255,13 @@ def test_a_small_task_is_remembered_whole() -> None:
     assert list(summary.nodes) == ["n0000000", "n0000001"]
     assert summary.nodes["n0000001"] == history.FinishedNode("failed", "", 2, 6, both)
     run = summary.runs[0]
-    assert str(summary.whole_run(run).id) == "task-1/1/0/n0000000/1"
+    assert str(summary.expand_run(run).id) == "task-1/1/0/n0000000/1"
     assert (run.node, run.status, run.effects) == ("n0000000", "succeeded", ({"bytes": 1000, "touched": 3},))
     assert summary.outcomes == {"succeeded": 1, "failed": 1}
 
 
 def test_an_ended_task_says_what_was_asked() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     fault = ResolvedFault("http_error", {"proxy": ["web"], "statusCode": 503, "body": "down " * 100})
     world.accept("t", orchestration("parallel", step("one", 10, faults=(fault,)), description="Do clients cope?"))
     world.finish("t")
@@ -265,18 +284,24 @@ def test_what_does_not_fit_is_shed_in_order_and_told() -> None:
 
 
 def test_the_largest_task_keeps_the_outcomes_and_the_nodes_that_failed() -> None:
-    summary = _finished(limits.NODES, 20, name=limits.NAME, services=limits.TASK_SERVICES)
-    assert len(summary.services) == limits.TASK_SERVICES
+    summary = _finished(limits.MAX_NODES, 20, name=limits.MAX_NAME_LENGTH, services=limits.MAX_TASK_SERVICES)
+    assert len(summary.services) == limits.MAX_TASK_SERVICES
     assert summary.outcomes == {"succeeded": 499, "failed": 1}
-    assert summary.nodes_omitted == limits.NODES - len(summary.nodes)
-    assert max(summary.nodes) == "n" + str(limits.NODES - 1).rjust(limits.NAME - 1, "0")
+    assert summary.nodes_omitted == limits.MAX_NODES - len(summary.nodes)
+    assert max(summary.nodes) == "n" + str(limits.MAX_NODES - 1).rjust(limits.MAX_NAME_LENGTH - 1, "0")
 
 
 @settings(max_examples=20, deadline=None)
-@given(st.integers(1, 80), st.integers(1, 200), st.text(max_size=100), st.integers(5, limits.NAME), st.integers(1, 16))
+@given(
+    st.integers(1, 80),
+    st.integers(1, 200),
+    st.text(max_size=100),
+    st.integers(5, limits.MAX_NAME_LENGTH),
+    st.integers(1, 16),
+)
 @example(nodes=1, steps=20, reason="", name=5, faults=16)
 def test_a_summary_always_fits_and_always_loads(nodes: int, steps: int, reason: str, name: int, faults: int) -> None:
-    found = _finished(nodes, steps, reason, name, limits.TASK_SERVICES, faults)
+    found = _finished(nodes, steps, reason, name, limits.MAX_TASK_SERVICES, faults)
     assert sum(found.outcomes.values()) == nodes
     assert found.nodes
 
@@ -284,11 +309,11 @@ def test_a_summary_always_fits_and_always_loads(nodes: int, steps: int, reason: 
 @pytest.mark.parametrize("data", [b"", b"\x80", b"\x01", b"\xc1", b"\x81\xa7version\x01"])
 def test_bytes_that_are_no_summary_are_refused(data: bytes) -> None:
     with pytest.raises(ValueError):
-        history.load(data)
+        history.decode_summary(data)
 
 
 def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 10)))
     world.pass_time(4)
     world.must(c.PauseTask("t"))
@@ -304,7 +329,7 @@ def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:
 
 
 def test_a_new_leader_gives_planned_runs_their_whole_time_again() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.nodes["n1"].asks = False
     world.accept("t", orchestration())
     world.pass_time(limits.OFFER_TIMEOUT - 1)
@@ -312,14 +337,14 @@ def test_a_new_leader_gives_planned_runs_their_whole_time_again() -> None:
     world.term = 2
     world.must(c.LeaderStarted(2, "n2"))
     run = world.state.runs_of("t")[0]
-    assert not nobody_asks(world.state, world.now_ms, run)
-    assert nobody_asks(world.state, world.now_ms + int(limits.OFFER_TIMEOUT * 1000) + 1, run)
+    assert not is_offer_expired(world.state, world.now_ms, run)
+    assert is_offer_expired(world.state, world.now_ms + int(limits.OFFER_TIMEOUT * 1000) + 1, run)
 
 
 # ---- invariants see what is wrong
 
 
-def _broken(world: World, **changes: Any) -> list[str]:
+def _broken(world: StateMachineDriver, **changes: Any) -> list[str]:
     return invariants.check(replace(world.state, **changes))
 
 
@@ -328,7 +353,7 @@ def _change(run: Run, **changes: Any) -> dict[RunId, Run]:
 
 
 def test_the_invariants_see_what_must_not_be() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("sequential", step("one", 50), limits=SafetyLimits(max_nodes=1)))
     world.pass_time(1)
     state, run, task = world.state, world.state.runs_of("t")[0], world.state.tasks["t"]
@@ -361,12 +386,14 @@ def test_a_verdict_needs_evidence_of_every_fault_of_every_step() -> None:
         return Run(RunId("t", 1, index, node, 1), RunStatus.SUCCEEDED, node, effects=effects)
 
     good = [run(0, "a", 1), run(0, "b", 0), run(1, "a", 0), run(1, "b", 2)]
-    assert conclude(Progress(task, good), Judged()).verdict is Verdict.OBSERVED
-    assert conclude(Progress(task, good[:3]), Judged()).verdict is Verdict.INCONCLUSIVE
-    assert conclude(Progress(task, good[:3]), Judged()).explanation.reasons == (FaultTouchedNothing("latency", "two"),)
+    assert conclude(Progress(task, good), Evaluation()).verdict is Verdict.OBSERVED
+    assert conclude(Progress(task, good[:3]), Evaluation()).verdict is Verdict.INCONCLUSIVE
+    assert conclude(Progress(task, good[:3]), Evaluation()).explanation.reasons == (
+        FaultTouchedNothing("latency", "two"),
+    )
     why = "no request reached proxy web while it was slowed"
     told = [*good[:2], replace(good[2], reason=why)]
-    assert conclude(Progress(task, told), Judged()).explanation == Explanation.of(
+    assert conclude(Progress(task, told), Evaluation()).explanation == Explanation.of(
         ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "two", why)
     )
 
@@ -378,12 +405,12 @@ def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node()
     good = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=({"touched": 1},))
     failed = Run(RunId("t", 1, 0, "b", 1), RunStatus.FAILED, "b", reason="no such proxy")
     lost = replace(failed, status=RunStatus.INTERRUPTED, reason="nodeFailed")
-    assert conclude(Progress(task, [good, failed]), Judged())[1:] == (
+    assert conclude(Progress(task, [good, failed]), Evaluation())[1:] == (
         Verdict.INCONCLUSIVE,
         Explanation.of(ReasonCategory.NO_EVIDENCE, StepIncomplete("one", "b", failed=True, run_reason="no such proxy")),
     )
     summary = NotCheckedDuringFaults(SearchExposure(1000))
-    assert conclude(Progress(task, [good, lost]), Judged(survived=summary))[1:] == (
+    assert conclude(Progress(task, [good, lost]), Evaluation(survived=summary))[1:] == (
         Verdict.PASSED,
         Explanation.of(None, summary, ContinuedWithoutNodes(NameSample.of(["b"]))),
     )

@@ -17,12 +17,12 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from raftchaos.core import commands as c
 from raftchaos.core.callers import Caller
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.model.judged import BrokeIn, Judged
+from raftchaos.model.judged import BreachLocation, Evaluation
 from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.probe_counts import Under
+from raftchaos.model.probe_counts import CountsUnderFaults
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason
@@ -37,10 +37,10 @@ from raftchaos.model.resolved import (
 )
 from raftchaos.model.runs import RunStatus, Survival
 from raftchaos.model.schedules import Freeze, Schedule
-from raftchaos.model.statuses import FINAL, TaskStatus
+from raftchaos.model.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.model.weak_spots import Candidate, Exploration, Findings
 from raftchaos.records.record import to_plain
-from tests.support.core.state_machine_driver import START_MS, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -93,7 +93,7 @@ class ClusterLife(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World(len(NODES))
+        self.world = StateMachineDriver(len(NODES))
         self.world.machine.events.subscribe(self.note)
         self.grants: Counter[str] = Counter()
         self.accepted: list[str] = []
@@ -235,7 +235,7 @@ class ClusterLife(RuleBasedStateMachine):
             assert waited < 200, f"never ends: {world.state.tasks} {world.state.runs}"
         assert not world.state.runs
         for task in self.accepted:
-            assert TaskStatus(world.result(task).status) in FINAL
+            assert TaskStatus(world.result(task).status) in FINAL_TASK_STATUSES
         assert all(count == 1 for count in self.grants.values()), self.grants
         assert sum(world.state.completed.values()) == len(self.accepted)
         other = ReplicatedState()
@@ -377,7 +377,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     float: st.floats(-1, 100),
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
-    Judged: st.fixed_dictionaries({"broken": _REASONS}),
+    Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
     ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
     SteadyStateReason | None: st.none() | _REASONS,
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
@@ -401,8 +401,8 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     bytes: st.sampled_from([bytes(32), b"", b"x" * 32]),
     list[tuple[Pod, ...]]: st.just([[to_plain(Pod("shop", "web", "uid", "web", "n1"))]]),
     list[str]: st.lists(_TEXT, max_size=3),
-    BrokeIn | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
-    tuple[Under, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
+    BreachLocation | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
+    tuple[CountsUnderFaults, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
     dict[str, str]: st.dictionaries(_TEXT, _TEXT, max_size=2),
 }
 
@@ -431,14 +431,14 @@ def encoded(draw: st.DrawFn) -> bytes:
 @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(encoded(), min_size=1, max_size=40))
 def test_apply_never_raises_and_never_breaks_a_rule(commands: list[bytes]) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
     world.accept("b", orchestration("peerToPeer", step("one", 5)))
     world.accept("c", orchestration(explore=Exploration("web", (Candidate("web", "slow", "latency", {}),))))
     world.pass_time(1)
     machine = world.machine
     for place, data in enumerate(commands):
-        entry = Entry(len(world.log) + 1 + place, world.term, "", START_MS + place * 100, data)
+        entry = CommittedEntry(len(world.log) + 1 + place, world.term, "", START_MS + place * 100, data)
         result = machine.apply(entry)
         assert isinstance(result["ok"], bool)
         assert result["ok"] or (result["code"] and result["error"])

@@ -7,92 +7,92 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core import commands as c
-from raftchaos.core.asking import askers
-from raftchaos.core.history import hash_of
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.asking import assigned_nodes
+from raftchaos.core.history import hash_task_id
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.model.loading import load_documents, parse_submission
 from raftchaos.model.reasons.execution import NoNodeMatched
-from raftchaos.model.resolved import Askers, OnNoTargets, ResolvedFault, SafetyLimits, TargetRule
-from raftchaos.model.schedules import Schedule, When
+from raftchaos.model.resolved import OnNoTargets, ResolvedFault, SafetyLimits, SourcePolicy, TargetRule
+from raftchaos.model.schedules import Schedule, ScheduleTiming
 from raftchaos.model.templates import template
 from raftchaos.records.record import to_plain
-from tests.support.core.assertions import active_run, new_node, refused
-from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
+from tests.support.core.assertions import active_run, assert_refused, new_node_fields
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 # ---- submit
 
 
 def test_a_submit_is_answered_with_the_task_that_has_the_id() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration())
     assert world.submit("t", orchestration())["existing"]
-    refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
+    assert_refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
     world.finish("t")
     again = world.submit("t", orchestration())
     assert (again["ok"], again["status"], again["verdict"]) == (True, "completed", "observed")
-    refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
+    assert_refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
     assert len(world.state.finished) == 1
 
 
 def test_an_orchestration_that_says_what_is_the_default_is_the_same_one() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("a")))
     assert world.submit("t", orchestration("parallel", step("a", delay_before_seconds=float("0"))))["existing"]
 
 
 def test_no_node_of_another_environment_asks_a_probe() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     for name, environment in (("n1", "prod"), ("n2", "staging")):
         world.must(world.registration(name, incarnation=2, environment=environment))
     world.accept("t", orchestration(environment="staging", targets=TargetRule(names=("n3",))))
     task = world.state.tasks["t"]
-    assert askers(Askers.ONE, task, world.state.nodes) == ["n2"]
-    assert askers(TargetRule(), task, world.state.nodes) == ["n2", "n3"]
+    assert assigned_nodes(SourcePolicy.ONE, task, world.state.nodes) == ["n2"]
+    assert assigned_nodes(TargetRule(), task, world.state.nodes) == ["n2", "n3"]
 
 
 def test_a_node_of_an_environment_takes_only_what_is_meant_for_it() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.must(world.registration("n2", incarnation=2, environment="prod"))
     for meant, told in (("", "names no environment"), ("staging", "is for staging")):
         answer = world.submit(f"t{meant}", orchestration(environment=meant))
-        refused(answer, "refused", told)
+        assert_refused(answer, "refused", told)
         assert "`environment: prod`" in answer["hint"]
-        schedule = Schedule("test", orchestration(environment=meant), When(cron="* * * * *"), next_ms=1)
-        refused(world.do(c.SaveSchedule(schedule)), "refused", told)
+        schedule = Schedule("test", orchestration(environment=meant), ScheduleTiming(cron="* * * * *"), next_ms=1)
+        assert_refused(world.do(c.SaveSchedule(schedule)), "refused", told)
     assert world.submit("prod", orchestration(environment="prod"))["ok"]
     assert world.submit("elsewhere", orchestration(targets=TargetRule(names=("n1",))))["ok"]
 
 
 def test_a_task_that_left_the_history_is_not_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "TASKS_FINISHED", 2)
-    world = World(1)
+    monkeypatch.setattr(limits, "MAX_FINISHED_TASKS", 2)
+    world = StateMachineDriver(1)
     for name in ("a", "b", "c"):
         world.accept(name, orchestration())
         world.finish(name)
     assert list(world.state.finished) == ["b", "c"]
-    assert list(world.state.forgotten) == [hash_of("a")]
-    refused(world.do(c.SubmitTask("a", orchestration())), "conflict", "no longer in the history")
+    assert list(world.state.forgotten) == [hash_task_id("a")]
+    assert_refused(world.do(c.SubmitTask("a", orchestration())), "conflict", "no longer in the history")
 
 
-@pytest.mark.parametrize("task", ["", "a/b", "-x", "a" * (limits.TASK_ID + 1), "a b", "*"])
+@pytest.mark.parametrize("task", ["", "a/b", "-x", "a" * (limits.MAX_TASK_ID_LENGTH + 1), "a b", "*"])
 def test_the_id_of_a_task_is_checked(task: str) -> None:
-    refused(World(1).submit(task, orchestration()), "usage", "task id")
+    assert_refused(StateMachineDriver(1).submit(task, orchestration()), "usage", "task id")
 
 
 def test_an_orchestration_that_makes_no_sense_is_refused() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     for place, document in enumerate(({}, {**to_plain(orchestration()), "mode": "upside-down"}), len(world.log) + 1):
         data = msgpack.packb([c.VERSION, "submitTask", {"id": "t", "orchestration": document}, None])
-        refused(world.machine.apply(Entry(place, 1, "task:t", START_MS, data)), "usage")
+        assert_refused(world.machine.apply(CommittedEntry(place, 1, "task:t", START_MS, data)), "usage")
     assert not world.state.tasks
 
 
 def test_names_that_are_not_there_are_told() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.fail("n2")
     world.must(c.DrainNode("n3", True))
     rule = TargetRule(names=("n1", "n2", "n3", "ghost"))
-    refused(
+    assert_refused(
         world.submit("t", orchestration(targets=rule)),
         "refused",
         "no such node: ghost",
@@ -102,16 +102,16 @@ def test_names_that_are_not_there_are_told() -> None:
 
 
 def test_why_a_node_is_degraded_is_told() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.must(c.NodeDegraded(world.term, "n2", 1, ["the disk is full"]))
     answer = world.submit("t", orchestration(targets=TargetRule(names=("n1", "n2"))))
-    refused(answer, "refused", "n2 is degraded (the disk is full)")
+    assert_refused(answer, "refused", "n2 is degraded (the disk is full)")
 
 
 def test_a_selector_that_matches_nothing_fails_or_ends_at_once() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     rule = TargetRule(selector={"zone": "eu"})
-    refused(world.submit("a", orchestration(targets=rule)), "refused", "no node matches", "zone=eu")
+    assert_refused(world.submit("a", orchestration(targets=rule)), "refused", "no node matches", "zone=eu")
     result = world.submit("b", orchestration(targets=rule, on_no_targets=OnNoTargets.SKIP))
     assert (result["ok"], result["status"]) == (True, "completed")
     assert world.result("b").verdict == "inconclusive"
@@ -119,9 +119,9 @@ def test_a_selector_that_matches_nothing_fails_or_ends_at_once() -> None:
 
 
 def test_a_parallel_task_that_can_never_fit_is_refused_with_the_numbers() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     tight = SafetyLimits(max_percent=50)
-    refused(world.submit("t", orchestration(limits=tight)), "refused", "4 nodes", "allow 2", "50 of 4 active")
+    assert_refused(world.submit("t", orchestration(limits=tight)), "refused", "4 nodes", "allow 2", "50 of 4 active")
     world.accept("u", orchestration(limits=tight, targets=TargetRule(count=2)))
     world.accept("v", orchestration("sequential", limits=tight))
 
@@ -129,20 +129,20 @@ def test_a_parallel_task_that_can_never_fit_is_refused_with_the_numbers() -> Non
 @pytest.mark.parametrize("nodes", range(1, 8))
 def test_the_template_to_begin_with_fits_any_number_of_nodes(nodes: int) -> None:
     (document,) = load_documents(template(), "template")
-    World(nodes).accept("t", parse_submission(document.data, "template"))
+    StateMachineDriver(nodes).accept("t", parse_submission(document.data, "template"))
 
 
 def test_more_takers_than_nodes_are_refused() -> None:
-    result = World(2).submit("t", orchestration("peerToPeer", targets=TargetRule(count=3)))
-    refused(result, "refused", "each step needs 3 nodes, only 2 match")
+    result = StateMachineDriver(2).submit("t", orchestration("peerToPeer", targets=TargetRule(count=3)))
+    assert_refused(result, "refused", "each step needs 3 nodes, only 2 match")
 
 
 def test_a_task_that_half_of_the_targets_can_do_is_refused_whole() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.add_node("bare", ())
     world.add_node("other", ("payments",))
-    world.must(c.RegisterNode(**{**new_node(), "name": "old", "proxies": ["web"]}))
-    result = refused(
+    world.must(c.RegisterNode(**{**new_node_fields(), "name": "old", "proxies": ["web"]}))
+    result = assert_refused(
         world.submit("t", orchestration()),
         "refused",
         "bare: it has no proxy web",
@@ -153,41 +153,43 @@ def test_a_task_that_half_of_the_targets_can_do_is_refused_whole() -> None:
     world.accept("u", orchestration("leaderAssigned"))
     assert world.state.tasks["u"].targets == ("n1",)
     everywhere = step("all", faults=(ResolvedFault("latency", {"latencyMs": 5.0}),))
-    refused(world.submit("v", orchestration("parallel", everywhere)), "refused", "bare: it has no proxy, and latency")
+    assert_refused(
+        world.submit("v", orchestration("parallel", everywhere)), "refused", "bare: it has no proxy, and latency"
+    )
 
 
 def test_an_assigned_step_needs_one_node_that_can_do_it() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     named = step("pay", faults=(ResolvedFault("latency", {"proxy": ["payments"]}),))
-    refused(world.submit("t", orchestration("leaderAssigned", step("one"), named)), "refused", "step 'pay'")
+    assert_refused(world.submit("t", orchestration("leaderAssigned", step("one"), named)), "refused", "step 'pay'")
 
 
 def test_nothing_is_accepted_while_the_cluster_is_halted() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.must(c.Halt("h", "smoke", "n1"))
-    refused(world.submit("t", orchestration()), "halted", "smoke")
+    assert_refused(world.submit("t", orchestration()), "halted", "smoke")
 
 
 def test_there_are_at_most_so_many_unfinished_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "TASKS_UNFINISHED", 2)
-    world = World(1)
+    monkeypatch.setattr(limits, "MAX_UNFINISHED_TASKS", 2)
+    world = StateMachineDriver(1)
     world.accept("a", orchestration())
     world.accept("b", orchestration())
-    refused(world.submit("c", orchestration()), "refused", "2 unfinished tasks")
+    assert_refused(world.submit("c", orchestration()), "refused", "2 unfinished tasks")
 
 
 def test_a_submit_that_the_snapshot_could_not_hold_is_refused() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     wide = [step(f"s{place}", faults=(ResolvedFault("latency", {"x": "y" * 1000}),)) for place in range(150)]
     accepted = 0
     for place in range(60):
         result = world.submit(f"t{place}", orchestration("sequential", *wide, targets=TargetRule(names=("n1",))))
         if not result["ok"]:
-            refused(result, "refused", "bytes of the replicated state")
+            assert_refused(result, "refused", "bytes of the replicated state")
             break
         accepted += 1
     assert 0 < accepted < 60
-    assert len(world.machine.snapshot()) < limits.SNAPSHOT
+    assert len(world.machine.snapshot()) < limits.MAX_SNAPSHOT_BYTES
 
 
 # ---- plan and skip
@@ -212,24 +214,24 @@ def test_a_submit_that_the_snapshot_could_not_hold_is_refused() -> None:
     ],
 )
 def test_only_the_next_attempt_of_a_target_is_planned(runs: list[tuple[str, float]]) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration())
-    refused(world.do(c.PlanRuns(1, "t", runs)), "refused")
+    assert_refused(world.do(c.PlanRuns(1, "t", runs)), "refused")
     assert not world.state.runs
 
 
 def test_an_assigned_step_has_one_open_run() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration("leaderAssigned"))
     world.must(c.PlanRuns(1, "t", [("t/1/0/n1/1", 1.0)]))
-    refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)])), "refused", "has not ended")
+    assert_refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)])), "refused", "has not ended")
     world.must(c.SkipRun(1, "t/1/0/n1/1", "x"))
-    refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/1", 1.0)])), "refused", "next attempt is 2")
+    assert_refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/1", 1.0)])), "refused", "next attempt is 2")
     world.must(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)]))
 
 
 def test_only_a_planned_run_is_skipped() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     run = active_run(world)
-    refused(world.do(c.SkipRun(1, run, "x")), "refused", "active")
-    refused(world.do(c.SkipRun(1, "t/1/0/n1/9", "x")), "not-found")
+    assert_refused(world.do(c.SkipRun(1, run, "x")), "refused", "active")
+    assert_refused(world.do(c.SkipRun(1, "t/1/0/n1/9", "x")), "not-found")

@@ -13,14 +13,14 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotRecovered
 from raftchaos.model.resolved import ResolvedFault, ResolvedRollout, TargetRule
 from raftchaos.model.statuses import ReasonCategory
-from tests.support.core.state_machine_driver import BAD, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe, step
 from tests.support.reasons import assert_reason, codes
 
 ERRORS = (ResolvedFault("http_error", {"proxy": ["web"]}),)
 
 
 def test_the_steps_are_run_through_again() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     steps = step("one", 10), step("two", 5, delay_before_seconds=2)
     world.accept("t", orchestration("parallel", *steps, iterations=2))
     assert world.finish("t").verdict == "observed"
@@ -35,7 +35,7 @@ def test_the_steps_are_run_through_again() -> None:
 
 @pytest.mark.parametrize("mode", ["sequential", "leaderAssigned", "peerToPeer"])
 def test_each_mode_has_iterations(mode: str) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration(mode, step("one", 1), step("two", 1), iterations=3))
     assert world.finish("t").verdict == "observed"
     begun = [line.split()[1].split("/")[:2] for line in world.timeline("active")]
@@ -44,7 +44,7 @@ def test_each_mode_has_iterations(mode: str) -> None:
 
 
 def test_nodes_that_found_no_target_are_not_asked_first_in_each_iteration() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     for name in ("n1", "n2", "n3"):
         world.nodes[name].blind = True
     world.accept("t", orchestration("leaderAssigned", step("one", 1), iterations=3))
@@ -60,7 +60,7 @@ def test_nodes_that_found_no_target_are_not_asked_first_in_each_iteration() -> N
 
 
 def test_an_iteration_with_a_failure_is_the_last_one() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", step("one", 10), iterations=5))
     world.pass_time(14)
     world.fail("n2")
@@ -69,16 +69,16 @@ def test_an_iteration_with_a_failure_is_the_last_one() -> None:
 
 
 def test_room_is_reserved_for_the_runs_of_all_iterations() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("one", orchestration())
     world.accept("ten", orchestration(iterations=10))
     one, ten = world.state.tasks["one"], world.state.tasks["ten"]
-    assert ten.reserved - one.reserved >= 9 * 3 * admission.run_size(one, 0)
+    assert ten.reserved - one.reserved >= 9 * 3 * admission.max_run_bytes(one, 0)
     assert "iterations" in world.submit("many", orchestration(iterations=1000, steps=(step("s"),) * 9))["hint"]
 
 
 def test_steps_side_by_side_begin_after_their_delays() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     steps = step("one", 10, delay_before_seconds=2), step("two", 3, faults=ERRORS, delay_before_seconds=5)
     world.accept("t", orchestration("parallel", *steps, steps_in_parallel=True, iterations=2))
     assert world.finish("t").verdict == "observed"
@@ -95,14 +95,14 @@ def test_steps_side_by_side_begin_after_their_delays() -> None:
 
 
 def test_steps_side_by_side_that_do_the_same_wait_for_each_other() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("t", orchestration("parallel", step("one", 12), step("two", 3), steps_in_parallel=True))
     assert world.finish("t").verdict == "observed"
     assert world.timeline("active") == ["  0.0 1/0/n1/1 active n1", " 12.0 1/1/n1/1 active n1"]
 
 
 def test_a_sequential_task_runs_all_steps_of_a_node_side_by_side() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     steps = step("one", 4), step("two", 4, faults=ERRORS)
     world.accept("t", orchestration("sequential", *steps, steps_in_parallel=True))
     assert world.finish("t").verdict == "observed"
@@ -115,14 +115,14 @@ def test_a_sequential_task_runs_all_steps_of_a_node_side_by_side() -> None:
 
 
 def test_steps_side_by_side_are_shared_out() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("leaderAssigned", step("a"), step("b"), step("c"), steps_in_parallel=True))
     assert world.finish("t").verdict == "observed"
     assert [line.split()[0] + line.split()[-1] for line in world.timeline("active")] == ["0.0n1", "0.0n2", "0.0n3"]
 
 
 def test_a_fault_that_fails_is_tried_again_after_growing_pauses() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.nodes["n2"].fails.add(0)
     world.accept("t", orchestration("parallel", step("one", 30, retries=3, backoff_seconds=2.0), step("two", 1)))
     world.pass_time(7)
@@ -139,7 +139,7 @@ def test_a_fault_that_fails_is_tried_again_after_growing_pauses() -> None:
 
 
 def test_a_fault_that_fails_to_the_end_fails_its_task() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.nodes["n2"].fails.add(0)
     world.accept("t", orchestration("parallel", step("one", 30, retries=1, backoff_seconds=2.0)))
     assert world.finish("t").explanation == Explanation.of(
@@ -149,7 +149,7 @@ def test_a_fault_that_fails_to_the_end_fails_its_task() -> None:
 
 
 def test_a_failed_step_moves_to_another_node_where_it_may() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.nodes["n1"].fails.add(0)
     world.accept("t", orchestration("leaderAssigned", step("one", 3, retries=1, backoff_seconds=1.0)))
     assert world.finish("t").verdict == "observed"
@@ -157,7 +157,7 @@ def test_a_failed_step_moves_to_another_node_where_it_may() -> None:
 
 
 def test_what_cannot_be_reverted_is_not_tried_again() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.nodes["n1"].fails.add(0)
     once = (ResolvedFault("reset_peer", {"proxy": ["web"]}, one_shot=True),)
     world.accept("t", orchestration("parallel", step("one", 3, faults=once, retries=2, backoff_seconds=1.0)))
@@ -170,7 +170,7 @@ def rollout(*stages: int, hold: float = 5.0, group_by: str = "") -> ResolvedRoll
     return ResolvedRollout(tuple(TargetRule(percent=stage) for stage in stages), hold, group_by)
 
 
-def begun(world: World) -> dict[str, set[str]]:
+def begun(world: StateMachineDriver) -> dict[str, set[str]]:
     """The nodes of each stage that has begun."""
     nodes: dict[str, set[str]] = {}
     for line in world.timeline("active"):
@@ -179,7 +179,7 @@ def begun(world: World) -> dict[str, set[str]]:
 
 
 def test_a_rollout_grows_while_the_service_is_well() -> None:
-    world = World(10)
+    world = StateMachineDriver(10)
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(1, 10, 30, 50)))
     assert world.finish("t").verdict == "passed"
     first, second, third = begun(world).values()
@@ -190,11 +190,11 @@ def test_a_rollout_grows_while_the_service_is_well() -> None:
 
 
 def test_a_rollout_ends_at_the_stage_that_breaks_the_service() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(25, 50, 100)))
     while len(begun(world)) < 2:
         world.pass_time(1)
-    world.answers["answers"] = BAD
+    world.answers["answers"] = PROBE_FAILED
     result = world.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
     assert codes(result.explanation) == ["duringFaults", "rolloutPosition", "notRecovered"]
@@ -204,15 +204,15 @@ def test_a_rollout_ends_at_the_stage_that_breaks_the_service() -> None:
 
 
 def test_a_service_that_breaks_after_a_stage_holds_the_next_one_back() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(25, 100, hold=60)))
     world.pass_time(60)
-    world.answers["answers"] = BAD
+    world.answers["answers"] = PROBE_FAILED
     assert world.finish("t").explanation.reasons[-1] == RolloutPosition(1, stages=2, nodes=1)
 
 
 def test_a_pause_does_not_count_as_time_in_which_the_service_was_well() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(25, 100, hold=60)))
     world.pass_time(30)
     assert all(run.ended for run in world.state.runs.values())
@@ -225,7 +225,7 @@ def test_a_pause_does_not_count_as_time_in_which_the_service_was_well() -> None:
 
 
 def test_a_lost_node_ends_a_rollout() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(25, 100)))
     while not begun(world):
         world.pass_time(1)
@@ -236,7 +236,7 @@ def test_a_lost_node_ends_a_rollout() -> None:
 
 
 def test_a_rollout_goes_from_zone_to_zone() -> None:
-    world = World(0)
+    world = StateMachineDriver(0)
     for place in range(9):
         world.add_node(f"n{place + 1}", zone="abc"[place % 3])
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(20, 34, 60, 100, group_by="zone")))

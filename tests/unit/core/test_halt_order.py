@@ -6,13 +6,13 @@ from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core import reasons
 from raftchaos.model.reasons.execution import StepFailed
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason
 
 
-def halted_on_its_node() -> World:
+def halted_on_its_node() -> StateMachineDriver:
     """A run has been ended for a halt that the log does not have."""
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration("sequential", step("one", 30), step("two", 30)))
     world.pass_time(1)
     (run,) = [run for run in world.state.runs.values() if run.live]
@@ -22,7 +22,7 @@ def halted_on_its_node() -> World:
 
 def test_the_halt_that_follows_ends_the_task_as_halted() -> None:
     world = halted_on_its_node()
-    world.pass_time(limits.HALT_FOLLOWS / 2)
+    world.pass_time(limits.HALT_COMMIT_TIMEOUT / 2)
     assert not [run for run in world.state.runs.values() if run.live], "nothing starts meanwhile"
     world.must(c.Halt("h", "smoke", "n1"))
     assert world.finish("t").status == "halted"

@@ -5,34 +5,41 @@ from __future__ import annotations
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import ALL, REQUEST, Cell, Waiting, totals
-from raftchaos.core.measures.health_spans import HealthReading, HealthSpans
+from raftchaos.core.measures.cells import ALL_ENDPOINTS, REQUEST, PendingRequests, TrafficBucket, decode_totals
+from raftchaos.core.measures.health_spans import HealthReading, HealthTracker
 from raftchaos.core.measures.histogram import LogHistogram
 
-SPAN = limits.HEALTH_SPAN
+SPAN = limits.HEALTH_SAMPLE_SECONDS
 OTHERS = {"saturation": 0.2}
 
 
 def second(
-    requests: int, *, failed: int = 0, unanswered: int = 0, latency_ms: float = 10.0, waiting: Waiting | None = None
+    requests: int,
+    *,
+    failed: int = 0,
+    unanswered: int = 0,
+    latency_ms: float = 10.0,
+    waiting: PendingRequests | None = None,
 ) -> bytes:
     """A cell of the data plane."""
     answered = requests - unanswered
-    cell = Cell(1, counts={"type": {REQUEST: (requests, failed + unanswered)}, "endpoint": {"GET /": (requests, 0)}})
+    cell = TrafficBucket(
+        1, counts={"type": {REQUEST: (requests, failed + unanswered)}, "endpoint": {"GET /": (requests, 0)}}
+    )
     if answered:
         cell.counts["status"] = {"200": (answered - failed, 0), "500": (failed, failed)}
-        cell.latencies = {ALL: LogHistogram()}
+        cell.latencies = {ALL_ENDPOINTS: LogHistogram()}
         for _ in range(answered):
-            cell.latencies[ALL].add(latency_ms)
-    cell.waiting = waiting or Waiting()
+            cell.latencies[ALL_ENDPOINTS].add(latency_ms)
+    cell.waiting = waiting or PendingRequests()
     return cell.encode()
 
 
 def reading(*seconds: bytes, usual_ms: float = 10.0) -> HealthReading:
-    spans = HealthSpans("n1")
+    spans = HealthTracker("n1")
     for cell in seconds:
-        spans.add(totals(cell))
-    spans.close(usual_ms, OTHERS)
+        spans.add(decode_totals(cell))
+    spans.close_span(usual_ms, OTHERS)
     return spans.reading
 
 
@@ -40,16 +47,16 @@ def test_a_reading_is_of_what_the_proxies_relayed_in_its_span() -> None:
     assert reading(second(100)) == HealthReading(1, 100.0, "")
     sick = reading(second(500), second(500, failed=100))
     assert sick.score == pytest.approx(100 - 25 / 90 * 100, abs=0.01)
-    assert sick.told == "errors -27.78"
+    assert sick.explanation == "errors -27.78"
     assert reading(second(50, failed=50)).score == 0
     assert reading(second(50, unanswered=50)).score == 0
     slow = reading(second(100, latency_ms=100.0))
-    assert slow.told == "latency -16.67"
+    assert slow.explanation == "latency -16.67"
 
 
 def test_without_requests_nobody_can_tell_however_empty_the_machine_is() -> None:
-    spans = HealthSpans("n1")
-    spans.close(10.0, OTHERS)
+    spans = HealthTracker("n1")
+    spans.close_span(10.0, OTHERS)
     assert spans.reading == HealthReading(1, None, "no request came through its proxies")
     found = spans.score(10.0, OTHERS)
     assert found is not None
@@ -59,11 +66,11 @@ def test_without_requests_nobody_can_tell_however_empty_the_machine_is() -> None
 
 def test_a_service_that_hangs_is_not_well_though_no_request_ends() -> None:
     """Clients without a deadline wait: nothing is answered, and nothing fails."""
-    spans = HealthSpans("n1")
+    spans = HealthTracker("n1")
     shown = []
     for age in range(0, 40, 5):
-        spans.add(totals(second(0 if age else 5000, waiting=Waiting(10 if age else 0, float(age)))))
-        spans.close(10.0, OTHERS)
+        spans.add(decode_totals(second(0 if age else 5000, waiting=PendingRequests(10 if age else 0, float(age)))))
+        spans.close_span(10.0, OTHERS)
         found = spans.score(10.0, OTHERS)
         assert found is not None
         shown.append(found.score)
@@ -75,24 +82,24 @@ def test_a_service_that_hangs_is_not_well_though_no_request_ends() -> None:
 
 
 def test_one_request_that_waits_lowers_the_health_while_it_grows() -> None:
-    spans = HealthSpans("n1")
+    spans = HealthTracker("n1")
     shown = []
     for age in (0, 5, 10, 20, 30):
-        spans.add(totals(second(5000, waiting=Waiting(int(age >= 5), float(age)))))
-        spans.close(10.0, OTHERS)
+        spans.add(decode_totals(second(5000, waiting=PendingRequests(int(age >= 5), float(age)))))
+        spans.close_span(10.0, OTHERS)
         assert spans.reading.score is not None
         shown.append(round(spans.reading.score))
     assert shown == [100, 100, 98, 93, 89]
-    spans.close(10_000.0, OTHERS)
+    spans.close_span(10_000.0, OTHERS)
     assert spans.reading.score is None, "nothing ended, and half a minute is usual here"
 
 
 def test_a_worker_that_is_always_answered_late_costs_no_availability() -> None:
     """It waits 20 s for its queue, beside a few quick requests."""
-    spans = HealthSpans("n1")
+    spans = HealthTracker("n1")
     for age in [5, 10, 15, 20] * 3:
-        spans.add(totals(second(10, waiting=Waiting(1, float(age)))))
-        spans.close(10.0, OTHERS)
+        spans.add(decode_totals(second(10, waiting=PendingRequests(1, float(age)))))
+        spans.close_span(10.0, OTHERS)
         found = spans.score(10.0, OTHERS)
         assert found is not None
         measured = {factor.component: factor.value for factor in found.factors}
@@ -100,10 +107,10 @@ def test_a_worker_that_is_always_answered_late_costs_no_availability() -> None:
 
 
 def test_people_are_shown_the_whole_minute_the_leader_the_last_span() -> None:
-    spans = HealthSpans("n1")
-    for cell in [second(100)] * (limits.HEALTH_SPANS - 1) + [second(100, failed=100)]:
-        spans.add(totals(cell))
-        spans.close(10.0, OTHERS)
+    spans = HealthTracker("n1")
+    for cell in [second(100)] * (limits.MAX_HEALTH_SAMPLES - 1) + [second(100, failed=100)]:
+        spans.add(decode_totals(cell))
+        spans.close_span(10.0, OTHERS)
     minute = spans.score(10.0, OTHERS)
     assert minute is not None
     assert minute.score == pytest.approx(100 - 25 / 90 * 100 * (1 / 12 - 0.001) / 0.099, abs=0.01)
@@ -111,16 +118,16 @@ def test_people_are_shown_the_whole_minute_the_leader_the_last_span() -> None:
 
 
 def test_what_was_before_an_outage_is_no_comfort_in_it() -> None:
-    spans = HealthSpans("n1")
+    spans = HealthTracker("n1")
     for cell in [second(1000)] * 10 + [second(5, unanswered=5)] * 2:
-        spans.add(totals(cell))
-        spans.close(10.0, OTHERS)
+        spans.add(decode_totals(cell))
+        spans.close_span(10.0, OTHERS)
     found = spans.score(10.0, OTHERS)
     assert found is not None
     assert found.score == 0
     assert {factor.component: factor.value for factor in found.factors}["waiting"] == 2 * SPAN
-    spans.add(totals(second(1000)))
-    spans.close(10.0, OTHERS)
+    spans.add(decode_totals(second(1000)))
+    spans.close_span(10.0, OTHERS)
     found = spans.score(10.0, OTHERS)
     assert found is not None
     assert found.score is not None

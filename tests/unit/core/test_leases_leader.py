@@ -46,10 +46,10 @@ class Leader:
 
     def round(self) -> list[int]:
         pings = self.leases.take_waiting()
-        return [ping.seq for ping in self.leases.answered(pings, self.state)]
+        return [ping.seq for ping in self.leases.filter_answerable(pings, self.state)]
 
     def due(self, now: float) -> list[Any]:
-        return self.leases.due(now, self.state)
+        return self.leases.due_commands(now, self.state)
 
 
 def test_a_ping_of_the_registered_incarnation_is_answered_by_the_next_round() -> None:
@@ -90,10 +90,10 @@ def test_a_node_fails_only_after_its_lease_and_its_time_to_revert() -> None:
     """Schedule margin: counted from the last ping that could be answered, with the drift of both clocks."""
     leader = Leader()
     leader.ping(103.0)
-    assert leader.due(102.999 + limits.FAILURE_AFTER) == []
-    assert leader.due(103.0 + limits.FAILURE_AFTER + 0.01) == [NodeFailed(TERM, "n1", 3)]
+    assert leader.due(102.999 + limits.NODE_FAILURE_TIMEOUT) == []
+    assert leader.due(103.0 + limits.NODE_FAILURE_TIMEOUT + 0.01) == [NodeFailed(TERM, "n1", 3)]
     slow, fast = 0.99, 1.01
-    assert limits.FAILURE_AFTER / fast >= (limits.LEASE + limits.REVERT) / slow
+    assert limits.NODE_FAILURE_TIMEOUT / fast >= (limits.LEASE_SECONDS + limits.REVERT_BUDGET) / slow
 
 
 def test_a_new_leader_waits_from_its_election_on() -> None:
@@ -142,9 +142,9 @@ def test_a_round_that_is_under_way_does_not_answer_a_node_that_failed_meanwhile(
     leader.ping(100.1)
     pings = leader.leases.take_waiting()
     assert leader.due(105.3) == [NodeFailed(TERM, "n1", 3)]
-    assert leader.leases.answered(pings, leader.state) == []
+    assert leader.leases.filter_answerable(pings, leader.state) == []
     leader.state = failed(index=7)
-    assert leader.leases.answered(pings, leader.state) == []
+    assert leader.leases.filter_answerable(pings, leader.state) == []
 
 
 def test_a_round_does_not_answer_an_incarnation_that_was_replaced() -> None:
@@ -153,8 +153,8 @@ def test_a_round_does_not_answer_an_incarnation_that_was_replaced() -> None:
     pings = leader.leases.take_waiting()
     leader.state = cluster(node(incarnation=4))
     leader.leases.observe(100.2, leader.state)
-    assert leader.leases.answered(pings, leader.state) == []
-    assert leader.leases.answered(pings, cluster()) == []
+    assert leader.leases.filter_answerable(pings, leader.state) == []
+    assert leader.leases.filter_answerable(pings, cluster()) == []
 
 
 def test_a_new_leader_makes_a_failed_node_active_once_it_knows() -> None:
@@ -176,8 +176,8 @@ def test_a_node_that_takes_no_newer_pong_is_left_to_fail() -> None:
         now += 0.5
     assert leader.ping(106.2, newest_pong=5) is PingVerdict.STALLED
     assert leader.ping(106.7, newest_pong=50) is PingVerdict.STALLED  # too late: it is left to fail
-    assert leader.due(105.5 + limits.FAILURE_AFTER - 0.01) == []
-    assert leader.due(105.5 + limits.FAILURE_AFTER + 0.01) == [NodeFailed(TERM, "n1", 3)]
+    assert leader.due(105.5 + limits.NODE_FAILURE_TIMEOUT - 0.01) == []
+    assert leader.due(105.5 + limits.NODE_FAILURE_TIMEOUT + 0.01) == [NodeFailed(TERM, "n1", 3)]
 
 
 def test_a_node_that_takes_pongs_is_never_stalled() -> None:
@@ -213,7 +213,7 @@ def test_a_node_that_does_not_end_a_cancelled_run_is_left_to_fail_long_before_th
     leader.leases.observe(100.0, leader.state)
     leader.state = cluster(node(), runs=(replace(run, status=RunStatus.REVERTING),))
     now = 200.0
-    while now <= 200 + limits.RUN_OVERDUE:
+    while now <= 200 + limits.MAX_RUN_OVERRUN:
         assert leader.ping(now) is PingVerdict.WAITING
         assert leader.due(now) == []
         now += 0.5
@@ -226,7 +226,7 @@ def test_a_node_that_still_reverts_is_given_the_time_to_give_up() -> None:
     run = Run(FIRST, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=30)
     leader.state = cluster(node(), runs=(run,))
     now = 100.0
-    while now <= 100 + 30 + limits.REVERT_GIVE_UP + limits.RUN_OVERDUE:
+    while now <= 100 + 30 + limits.REVERT_FAILURE_TIMEOUT + limits.MAX_RUN_OVERRUN:
         assert leader.ping(now, reverting=[str(FIRST)]) is PingVerdict.WAITING
         assert leader.due(now) == []
         now += 0.5
@@ -292,11 +292,11 @@ def test_a_degraded_node_fails_like_any_other() -> None:
 def test_silences_count_from_the_last_ping_that_could_be_answered() -> None:
     leader = Leader(node("n1"), node("n2"))
     leader.ping(102.0)
-    assert leader.leases.silences(103.0) == {"n1": 1.0, "n2": 3.0}
+    assert leader.leases.silence_seconds(103.0) == {"n1": 1.0, "n2": 3.0}
 
 
 def test_a_removed_node_is_forgotten() -> None:
     leader = Leader()
     leader.state = cluster()
     assert leader.due(200.0) == []
-    assert leader.leases.silences(200.0) == {}
+    assert leader.leases.silence_seconds(200.0) == {}

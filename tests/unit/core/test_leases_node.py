@@ -7,7 +7,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.leases.node_lease import UNCHANGED, LeaseChange, NodeLease
 
-L = limits.LEASE
+L = limits.LEASE_SECONDS
 
 
 def renewed_at(lease: NodeLease, sent: float, arrives: float, commit_index: int = 0) -> LeaseChange:
@@ -16,7 +16,7 @@ def renewed_at(lease: NodeLease, sent: float, arrives: float, commit_index: int 
 
 def test_there_is_no_lease_before_the_first_pong() -> None:
     lease = NodeLease()
-    assert not lease.running(100.0)
+    assert not lease.is_valid(100.0)
     assert lease.epoch == 0
     assert lease.check(100.0) == UNCHANGED
 
@@ -25,8 +25,8 @@ def test_a_pong_lets_it_end_one_lease_after_its_ping_was_sent() -> None:
     lease = NodeLease()
     assert renewed_at(lease, 100.0, 100.4) == LeaseChange(renewed=True)
     assert (lease.end, lease.epoch) == (100.0 + L, 1)
-    assert lease.running(100.0 + L - 0.001)
-    assert not lease.running(100.0 + L)
+    assert lease.is_valid(100.0 + L - 0.001)
+    assert not lease.is_valid(100.0 + L)
 
 
 def test_renewals_keep_the_epoch_and_move_the_end() -> None:
@@ -54,7 +54,7 @@ def test_a_pong_of_any_own_ping_counts_on_a_slow_link() -> None:
         assert lease.on_pong(seq, 0, sent + round_trip).renewed
         now = 100 + limits.PING_INTERVAL * step
         pings.append((now, lease.ping(now)))
-        assert lease.running(sent + round_trip)
+        assert lease.is_valid(sent + round_trip)
     assert lease.epoch == 1
 
 
@@ -62,7 +62,7 @@ def test_unknown_and_forgotten_pings_renew_nothing() -> None:
     lease = NodeLease()
     assert lease.on_pong(7, 0, 100.0) == UNCHANGED
     old = lease.ping(100.0)
-    for _ in range(limits.PINGS_REMEMBERED):
+    for _ in range(limits.MAX_OPEN_PINGS):
         lease.ping(100.0)
     assert lease.on_pong(old, 0, 100.1) == UNCHANGED
     assert lease.newest_pong == 0
@@ -74,7 +74,7 @@ def test_a_pong_waits_until_its_commit_index_is_applied() -> None:
     assert renewed_at(lease, 100.0, 100.1, commit_index=8) == UNCHANGED
     assert lease.newest_pong == 1
     assert lease.on_applied(7, 100.2) == UNCHANGED
-    assert not lease.running(100.2)
+    assert not lease.is_valid(100.2)
     assert lease.on_applied(8, 100.3) == LeaseChange(renewed=True)
     assert lease.end == 100.0 + L
 
@@ -91,7 +91,7 @@ def test_of_the_pongs_that_wait_the_applied_ones_take_effect() -> None:
 
 def test_the_pongs_that_wait_are_bounded() -> None:
     lease = NodeLease()
-    for commit_index in range(1, limits.PONGS_PENDING + 2):
+    for commit_index in range(1, limits.MAX_PENDING_PONGS + 2):
         renewed_at(lease, 100.0 + commit_index / 10, 100.0 + commit_index / 10, commit_index)
     assert not lease.on_applied(1, 101.5).renewed  # the first had to go
     assert lease.on_applied(2, 101.5).renewed
@@ -114,7 +114,7 @@ def test_a_lease_that_ended_is_not_extended(late: float) -> None:
     now = 100.0 + L + late
     assert lease.on_pong(seq, 0, now) == LeaseChange(renewed=True, lapsed=1)
     assert (lease.end, lease.epoch) == (102.5 + L, 2)
-    assert lease.running(now)
+    assert lease.is_valid(now)
 
 
 def test_an_end_that_was_told_is_not_told_again_by_the_next_pong() -> None:
@@ -129,7 +129,7 @@ def test_a_pong_that_comes_too_late_gives_no_lease() -> None:
     lease = NodeLease()
     renewed_at(lease, 100.0, 100.1)
     assert renewed_at(lease, 100.5, 100.5 + L) == LeaseChange(lapsed=1)
-    assert (lease.epoch, lease.running(100.5 + L)) == (1, False)
+    assert (lease.epoch, lease.is_valid(100.5 + L)) == (1, False)
 
 
 def test_applying_late_tells_that_the_lease_has_lapsed() -> None:

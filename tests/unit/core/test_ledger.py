@@ -8,45 +8,45 @@ import pytest
 
 from raftchaos.core.judging.readings import (
     AssertionSource,
-    Reading,
-    Sent,
+    ProbeSample,
+    TaskSample,
 )
-from raftchaos.core.judging.steady_state import SteadyStates
-from raftchaos.core.measures.ledger import Book, Findings, Tally, Writes
-from raftchaos.model.ledger import Ledger
+from raftchaos.core.judging.steady_state import SteadyStateEvaluator
+from raftchaos.core.measures.ledger import WriteAuditFindings, WriteAuditStatus, WriteLog, WriteSummary
+from raftchaos.model.ledger import WriteAuditSpec
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import StoreRequestFailed
-from raftchaos.model.reasons.assertions import DefectiveWrites, LedgerDoubt, WritesVerified
+from raftchaos.model.reasons.assertions import DefectiveWrites, WriteAuditGap, WritesVerified
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.observations import NoWriteConfirmed
-from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedLoad
-from tests.support.core.state_machine_driver import START_MS, World, orchestration
+from raftchaos.model.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
-WHOLE = Findings(Writes(), Writes(), Writes(), Writes())
-LOST = Findings(Writes(4, ((7, 9),), 2300, 3200), Writes(), Writes(), Writes(1))
+WHOLE = WriteAuditFindings(WriteSummary(), WriteSummary(), WriteSummary(), WriteSummary())
+LOST = WriteAuditFindings(WriteSummary(4, ((7, 9),), 2300, 3200), WriteSummary(), WriteSummary(), WriteSummary(1))
 
 
 @pytest.mark.parametrize("seed", range(50))
 def test_a_book_finds_what_a_store_did(seed: int) -> None:
     """The store does each write at some moment between sending and confirmation, a failed one at any time or never."""
-    chance, book = random.Random(seed), Book()
+    chance, book = random.Random(seed), WriteLog()
     sent, confirmed, done = {}, {}, {}
     for at in range(60):
-        number, took = book.begin(at), chance.choice([0.5, 3.3])
+        number, took = book.begin_write(at), chance.choice([0.5, 3.3])
         sent[number] = at
         if chance.random() < 0.8:
             confirmed[number], done[number] = at + took, at + chance.uniform(0, took)
         elif chance.random() < 0.5:
             done[number] = at + chance.uniform(0, 30)
-        book.end(number, at + took, confirmed=number in confirmed)
+        book.end_write(number, at + took, confirmed=number in confirmed)
     store = sorted(done, key=done.__getitem__)
-    assert book.compared([*store, 61], 60, ordered=True) == Findings(
-        Writes(), Writes(), Writes(), book.compared(store, 60, ordered=False).unconfirmed
+    assert book.compare([*store, 61], 60, ordered=True) == WriteAuditFindings(
+        WriteSummary(), WriteSummary(), WriteSummary(), book.compare(store, 60, ordered=False).unconfirmed
     )
     lost, twice, moved = (chance.sample(store, chance.randint(0, 4)) for _ in range(3))
     store = [number for number in [*(one for one in store if one not in moved), *moved] if number not in lost]
     late = [one for place, one in enumerate(store) if any(sent[b] > confirmed.get(one, 99) for b in store[:place])]
-    found = book.compared(store + [one for one in twice if one in store], 60, ordered=True)
+    found = book.compare(store + [one for one in twice if one in store], 60, ordered=True)
     expected = ({*lost} & {*confirmed}, {*twice} - {*lost}, {*late}, {*store} - {*confirmed})
     for writes, numbers in zip(
         (found.lost, found.doubled, found.out_of_order, found.unconfirmed), expected, strict=True
@@ -62,28 +62,30 @@ def test_a_book_finds_what_a_store_did(seed: int) -> None:
 class Kept:
     """A task whose load keeps a ledger."""
 
-    def __init__(self, ledger: Ledger | None = None) -> None:
-        self.world, self._told = World(), list[tuple[str, Sent]]()
-        sends = LoadParameters(url="redis://cache", requests_per_second=10, ledger=ledger or Ledger())
-        asserted = (ResolvedAssertion(Claim.LEDGER, 0.0, "orders"),)
+    def __init__(self, ledger: WriteAuditSpec | None = None) -> None:
+        self.world, self._told = StateMachineDriver(), list[tuple[str, TaskSample]]()
+        sends = LoadParameters(url="redis://cache", requests_per_second=10, ledger=ledger or WriteAuditSpec())
+        asserted = (ResolvedAssertion(AssertionKind.LEDGER, 0.0, "orders"),)
         self.world.accept("t", orchestration("parallel", load=(ResolvedLoad("orders", sends),), assertions=asserted))
         self._opened: dict[str, int] = {}
 
-    def tell(self, node: str, findings: Findings | None = None, *, book: str = "", senders: int = 1) -> None:
+    def tell(self, node: str, findings: WriteAuditFindings | None = None, *, book: str = "", senders: int = 1) -> None:
         """That its first write is confirmed, or what it has found."""
         age_ms = self.world.now_ms - self._opened.setdefault(book or node, self.world.now_ms)
-        self.say(node, Tally(book or node, age_ms, senders, 100, 3, findings is not None, findings))
+        self.say(node, WriteAuditStatus(book or node, age_ms, senders, 100, 3, findings is not None, findings))
 
-    def say(self, node: str, tally: Tally) -> None:
-        self._told.append((node, Sent("t", AssertionSource(0), Reading(self.world.now_ms, ((0, 0),), tally=tally))))
-        self.world.services.hear(self.world.now_ms, self.world.state, node, [self._told[-1][1]])
+    def say(self, node: str, tally: WriteAuditStatus) -> None:
+        self._told.append(
+            (node, TaskSample("t", AssertionSource(0), ProbeSample(self.world.now_ms, ((0, 0),), write_audit=tally)))
+        )
+        self.world.services.on_samples(self.world.now_ms, self.world.state, node, [self._told[-1][1]])
 
     def new_leader(self, without: str = "") -> None:
         """All nodes but a lost one tell it everything again."""
-        self.world.services = SteadyStates()
+        self.world.services = SteadyStateEvaluator()
         for node, sent in self._told:
             if node != without:
-                self.world.services.hear(self.world.now_ms, self.world.state, node, [sent])
+                self.world.services.on_samples(self.world.now_ms, self.world.state, node, [sent])
 
     def recover(self) -> None:
         self.world.until(lambda: self.world.state.tasks["t"].status == "recovering")
@@ -113,8 +115,8 @@ def test_the_verdict_names_lost_writes(leader_lost: bool) -> None:
 
 
 @pytest.mark.parametrize(("findings", "allow"), [(WHOLE, None), (LOST, ["lost"])])
-def test_what_is_whole_or_allowed_fails_nothing(findings: Findings, allow: list | None) -> None:
-    kept = Kept(Ledger(allow=allow))
+def test_what_is_whole_or_allowed_fails_nothing(findings: WriteAuditFindings, allow: list | None) -> None:
+    kept = Kept(WriteAuditSpec(allow=allow))
     kept.tell("n1")
     kept.recover()
     kept.tell("n1", findings)
@@ -138,12 +140,12 @@ def test_a_book_that_is_lost_proves_nothing(how: str, leader_lost: bool) -> None
         kept.tell(heir, WHOLE, book=book, senders=senders)
     verdict, reason = kept.end()
     assert verdict == "inconclusive"
-    assert isinstance(reason, LedgerDoubt)
+    assert isinstance(reason, WriteAuditGap)
 
 
 def test_a_store_that_confirms_nothing_gets_no_fault() -> None:
     kept = Kept()
-    kept.say("n1", Tally("a", 0, 1, 0, 1, failure=StoreRequestFailed("WRONGPASS")))
+    kept.say("n1", WriteAuditStatus("a", 0, 1, 0, 1, failure=StoreRequestFailed("WRONGPASS")))
     result = kept.world.finish("t")
     assert (result.verdict, result.runs) == ("inconclusive", ())
     assert result.explanation.reasons == (NoWriteConfirmed("orders", "n1", StoreRequestFailed("WRONGPASS")),)

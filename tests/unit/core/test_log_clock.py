@@ -52,7 +52,7 @@ def test_the_next_leader_goes_on_from_the_time_of_the_last_one() -> None:
     machine = Machine(999_000.0)
     machine.off = -5 * HOUR
     clock = LogClock(machine, Log("t"))
-    clock.follow(int(machine.now * 1000))
+    clock.sync_to_leader(int(machine.now * 1000))
     machine.now += 60
     assert clock.wall() == machine.now
     alone = LogClock(machine, Log("t"))  # it has just started, and nobody has told it the time
@@ -62,7 +62,7 @@ def test_the_next_leader_goes_on_from_the_time_of_the_last_one() -> None:
 def test_the_next_leader_goes_on_from_the_newest_stamp_if_it_was_told_the_time_late() -> None:
     machine, log = Machine(999_000.0), Log("t")
     clock = LogClock(machine, log)
-    clock.follow(int(machine.now * 1000) - 20_000)
+    clock.sync_to_leader(int(machine.now * 1000) - 20_000)
     log.wall_ms = int(machine.now * 1000)
     assert int(clock.wall() * 1000) == log.wall_ms
     machine.off = -40 * 24 * HOUR

@@ -12,10 +12,10 @@ import pytest
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core import commands as c
 from raftchaos.core.judging.readings import ProbeSource
-from raftchaos.core.judging.steady_state import SteadyStates
-from raftchaos.core.planning.preview import preview
+from raftchaos.core.judging.steady_state import SteadyStateEvaluator
+from raftchaos.core.planning.preview import dry_run
 from raftchaos.model.loading import parse_submission
-from raftchaos.model.one_by_one import price
+from raftchaos.model.one_by_one import describe_exploration_cost
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.search import (
@@ -28,8 +28,8 @@ from raftchaos.model.reasons.search import (
 )
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
-from raftchaos.report.weak_spots import in_lines, summary_of
-from tests.support.core.state_machine_driver import SimNode, World
+from raftchaos.report.weak_spots import summarize_search, summary_lines
+from tests.support.core.state_machine_driver import SimulatedNode, StateMachineDriver
 from tests.support.reasons import assert_reason
 
 NODES = {"n1": ["shop"], "n2": ["a", "b"], "n3": ["b", "c"]}
@@ -43,7 +43,7 @@ def search(explore: dict[str, Any] | None = None, **safety: Any) -> ResolvedOrch
     return parse_submission(document, "x.yaml")
 
 
-class Shop(World):
+class Shop(StateMachineDriver):
     """All of its 100 requests a second fail while the proxies of one of `weak` have faults, and two seconds longer."""
 
     def __init__(self, *weak: str, wanted: ResolvedOrchestration | None = None) -> None:
@@ -52,7 +52,7 @@ class Shop(World):
         self.tried: dict[str, None] = {}
         self.sent: list[Any] = []
         for name, proxies in NODES.items():
-            self.nodes[name] = SimNode()
+            self.nodes[name] = SimulatedNode()
             self.must(self.registration(name, proxies=proxies))
         self.accept("t", wanted or search())
 
@@ -79,11 +79,11 @@ class Shop(World):
     def elect(self) -> None:
         """Another leader, who is told all readings again. The election has ended the lease of n2."""
         self.term += 1
-        self.services = SteadyStates()
+        self.services = SteadyStateEvaluator()
         self.do(c.LeaderStarted(self.term, "n3"))
         self.nodes["n2"].incarnation += 1
         self.must(self.registration("n2", proxies=NODES["n2"]))
-        self.services.hear(self.now_ms, self.state, "n1", self.sent)
+        self.services.on_samples(self.now_ms, self.state, "n1", self.sent)
 
     def ending(self, verdict: str) -> Explanation:
         """Finish the task, assert its verdict, and return its explanation."""
@@ -122,10 +122,10 @@ def test_its_report_has_the_counts_of_each_arm() -> None:
     assert list(shop.tried) == ["b", "c", "bc"]
     view = find_task(shop.state, "t", shop.now_ms)
     assert [run.node for run in view.steps[1].runs] == ["n3"], "only that node has the proxy c"
-    summary = summary_of(view)
+    summary = summarize_search(view)
     assert summary
     assert "only b down: 0 of " in summary.weak_spots[0].evidence
-    assert "held: 2 single faults: the steady state held while all requests had it" in in_lines(summary)
+    assert "held: 2 single faults: the steady state held while all requests had it" in summary_lines(summary)
     assert not summary.risk
 
 
@@ -157,8 +157,8 @@ def test_it_ends_amid_a_set_when_too_many_requests_have_failed() -> None:
 
 def test_the_deadline_is_a_normal_end() -> None:
     wanted = search(deadlineSeconds=11)
-    assert "up to 6 sets of faults, one after another, for 10 s each" in price(wanted)
-    assert "about 75 s if nothing breaks, but its deadline ends it after 11 s" in price(wanted)
+    assert "up to 6 sets of faults, one after another, for 10 s each" in describe_exploration_cost(wanted)
+    assert "about 75 s if nothing breaks, but its deadline ends it after 11 s" in describe_exploration_cost(wanted)
     shop = Shop(wanted=wanted)
     shop.pass_time(11)
     assert not shop.under()
@@ -169,6 +169,6 @@ def test_the_deadline_is_a_normal_end() -> None:
 
 def test_a_preview_has_each_set_on_the_nodes_that_have_its_proxies() -> None:
     shop = Shop()
-    steps = preview(shop.state, search({"proxies": ["a", "c"]}), shop.now_ms).steps
+    steps = dry_run(shop.state, search({"proxies": ["a", "c"]}), shop.now_ms).steps
     found = {step.name: [run.node for run in step.runs] for step in steps}
     assert found == {"a down": ["n2"], "c down": ["n3"], "a down + c down": ["n2", "n3"]}

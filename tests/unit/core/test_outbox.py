@@ -7,34 +7,34 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core import snapshot
-from raftchaos.core.applying.restoration import restored
+from raftchaos.core.applying.restoration import prepare_restored_state
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.notices import Notice
 from raftchaos.model.explained import CATEGORY_HEADINGS
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime
 from raftchaos.model.statuses import ReasonCategory
-from tests.support.core.state_machine_driver import START_MS, World, orchestration
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
 
-def told_world(*names: str, nodes: int = 1) -> World:
+def told_world(*names: str, nodes: int = 1) -> StateMachineDriver:
     """A cluster whose first node hands notices to these receivers."""
-    world = World(nodes)
+    world = StateMachineDriver(nodes)
     world.nodes["n1"].incarnation += 1
     world.must(world.registration("n1", notifiers=list(names)))
     return world
 
 
-def halt(world: World, key: str, reason: str = "why") -> None:
+def halt(world: StateMachineDriver, key: str, reason: str = "why") -> None:
     world.must(c.Halt(key, reason, "n1"))
 
 
-def notices(world: World) -> list[Notice]:
+def notices(world: StateMachineDriver) -> list[Notice]:
     return list(world.state.notices.values())
 
 
 def test_a_cluster_without_receivers_keeps_nothing() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     halt(world, "h")
     assert not world.state.notices
     assert not world.state.notices_dropped
@@ -110,16 +110,16 @@ def test_nothing_waits_for_a_receiver_that_no_node_has_any_more() -> None:
 
 def test_the_oldest_makes_room_and_is_counted() -> None:
     world = told_world("pager")
-    for place in range(limits.NOTICES + 3):
+    for place in range(limits.MAX_PENDING_NOTICES + 3):
         halt(world, f"h{place}", f"{place}")
         world.must(c.Resume([f"h{place}"]))
-    assert len(world.state.notices) == limits.NOTICES
+    assert len(world.state.notices) == limits.MAX_PENDING_NOTICES
     assert world.state.notices_dropped == 3
     assert notices(world)[0].reason == "3"
 
 
 def test_a_receiver_too_many_is_refused() -> None:
-    world = told_world(*(f"r{place}" for place in range(limits.NOTIFIERS)), nodes=2)
+    world = told_world(*(f"r{place}" for place in range(limits.MAX_NOTIFIERS)), nodes=2)
     world.nodes["n2"].incarnation += 1
     refused = world.do(world.registration("n2", notifiers=["another"]))
     assert refused["code"] == "refused"
@@ -133,4 +133,4 @@ def test_notices_survive_a_snapshot_and_not_a_restore_into_a_new_cluster() -> No
     copy = ReplicatedState()
     copy.restore(world.machine.snapshot())
     assert copy.state.notices == world.state.notices
-    assert not snapshot.unpack(restored(world.machine.snapshot(), START_MS).state).state.notices
+    assert not snapshot.unpack(prepare_restored_state(world.machine.snapshot(), START_MS).state).state.notices

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.core import commands as c
 from raftchaos.core import releases
-from raftchaos.core.interfaces import Entry
+from raftchaos.core.interfaces import CommittedEntry
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import Refused, UsageError
 from raftchaos.model.nodes import Node
@@ -50,7 +50,9 @@ def test_what_the_first_release_had_is_never_held_back() -> None:
 
 
 def test_every_command_says_which_release_brought_it() -> None:
-    assert {kind for kind, cls in c.KINDS.items() if cls.since == c.FIRST} == set(c.KINDS), "and no release did yet"
+    assert {kind for kind, cls in c.KINDS.items() if cls.since == c.FIRST_RELEASE} == set(c.KINDS), (
+        "and no release did yet"
+    )
     for kind, cls in c.KINDS.items():
         assert c.kind_of(msgpack.packb([c.VERSION, kind, {}])) is cls
 
@@ -58,17 +60,17 @@ def test_every_command_says_which_release_brought_it() -> None:
 def test_a_field_of_a_later_release_is_not_passed_over() -> None:
     machine = ReplicatedState()
     data = msgpack.packb([c.VERSION, "resume", {"halts": [], "why": "since we can"}])
-    assert machine.apply(Entry(1, 1, "a:1:1", 0, data))["ok"] is False
+    assert machine.apply(CommittedEntry(1, 1, "a:1:1", 0, data))["ok"] is False
     assert machine.applied_index == 0
-    assert "'resume'" in machine.incompatible
-    assert "why" in machine.incompatible
-    assert "upgrade this peer" in machine.incompatible
+    assert "'resume'" in machine.incompatibility
+    assert "why" in machine.incompatibility
+    assert "upgrade this peer" in machine.incompatibility
 
 
 @pytest.mark.parametrize("fields", [{}, [], ["halts"], "halts", 7, None, {"halts": [], 3: 4}])
 def test_what_is_no_command_of_any_release_is_a_usage_error(fields: object) -> None:
     data = msgpack.packb([c.VERSION, "resume", fields])
-    with pytest.raises((UsageError, c.UnknownCommand)):
+    with pytest.raises((UsageError, c.UnknownCommandError)):
         c.decode(data)
 
 

@@ -9,15 +9,22 @@ from raftchaos import limits
 from raftchaos.core import admission, reasons
 from raftchaos.core.commands import ReplacePods, RunFinished
 from raftchaos.model.reasons.execution import BreakingPoint, StepFailed
-from raftchaos.model.resolved import SafetyLimits, Stage
+from raftchaos.model.resolved import SafetyLimits, StepStage
 from raftchaos.model.runs import RunStatus
-from tests.support.core.assertions import refused
-from tests.support.core.state_machine_driver import BAD, GOOD, World, orchestration, probe, step
+from tests.support.core.assertions import assert_refused
+from tests.support.core.state_machine_driver import (
+    PROBE_FAILED,
+    PROBE_PASSED,
+    StateMachineDriver,
+    orchestration,
+    probe,
+    step,
+)
 from tests.support.core_tasks import pod_step
 from tests.support.reasons import assert_reason
 
 
-def target_ends(world: World) -> None:
+def target_ends(world: StateMachineDriver) -> None:
     """Every active run notices that something has taken the place of its target."""
     for run in [run for run in world.state.runs.values() if run.status is RunStatus.ACTIVE]:
         world.must(RunFinished(str(run.id), run.node, 1, "interrupted", reasons.REPLACED, [{"touched": 1}]))
@@ -25,7 +32,7 @@ def target_ends(world: World) -> None:
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential", "leaderAssigned"])
 def test_a_step_goes_on_at_a_restarted_process(mode: str) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration(mode, step("one", 10, retarget=True)))
     world.pass_time(4)
     target_ends(world)
@@ -42,7 +49,7 @@ def test_a_step_goes_on_at_a_restarted_process(mode: str) -> None:
 
 
 def test_the_next_node_has_the_whole_step() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration("sequential", step("one", 10, retarget=True)))
     world.pass_time(4)
     target_ends(world)
@@ -54,23 +61,23 @@ def test_the_next_node_has_the_whole_step() -> None:
 
 
 def test_room_is_reserved_for_the_runs_on_what_comes_after() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.accept("never", orchestration(steps=(step("one"),)))
     world.accept("again", orchestration(steps=(step("one", retarget=True),)))
     never, again = world.state.tasks["never"], world.state.tasks["again"]
-    assert again.reserved - never.reserved >= limits.REPLACEMENTS * admission.run_size(never, 0)
+    assert again.reserved - never.reserved >= limits.MAX_RETARGETS * admission.max_run_bytes(never, 0)
 
 
 def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     here, there = pod_step("one", "n1"), pod_step("one", "n2")
     world.accept("t", orchestration("parallel", replace(here, retarget=True, duration_seconds=10.0)))
     world.pass_time(4)
     target_ends(world)
     world.pass_time(3)
     assert [line.split()[1] for line in world.timeline("planned")] == ["1/0/n1/1"]
-    refused(world.do(ReplacePods(1, "t", [()], 0)), "refused", "has other steps")
-    refused(world.do(ReplacePods(1, "t", [there.pods] * 2, 0)), "refused", "has other steps")
+    assert_refused(world.do(ReplacePods(1, "t", [()], 0)), "refused", "has other steps")
+    assert_refused(world.do(ReplacePods(1, "t", [there.pods] * 2, 0)), "refused", "has other steps")
     world.must(ReplacePods(1, "t", [there.pods], world.now_ms))
     assert world.finish("t").verdict == "observed"
     assert world.timeline("active", "succeeded") == [
@@ -80,7 +87,7 @@ def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
     ]
 
 
-def replace_all(world: World, *nodes: str) -> None:
+def replace_all(world: StateMachineDriver, *nodes: str) -> None:
     """The pods of all steps are on these nodes from now on."""
     found = pod_step("any", *nodes).pods
     world.must(ReplacePods(1, "t", [found for _ in world.state.tasks["t"].orchestration.steps], world.now_ms))
@@ -88,7 +95,7 @@ def replace_all(world: World, *nodes: str) -> None:
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential"])
 def test_the_next_step_is_done_to_the_pods_that_there_are_by_then(mode: str) -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     steps = [replace(pod_step(name, "n1"), retarget=True, duration_seconds=5.0) for name in ("one", "two")]
     world.accept("t", orchestration(mode, *steps))
     world.pass_time(8)
@@ -99,7 +106,7 @@ def test_the_next_step_is_done_to_the_pods_that_there_are_by_then(mode: str) -> 
 
 
 def test_each_iteration_is_done_to_the_pods_that_there_are_by_then() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True), iterations=3))
     for node in ("n2", "n3"):
         world.pass_time(12)
@@ -109,7 +116,7 @@ def test_each_iteration_is_done_to_the_pods_that_there_are_by_then() -> None:
 
 
 def test_what_was_lost_is_not_forgotten_because_pods_are_replaced() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True), iterations=2))
     world.pass_time(4)
     world.fail("n2")
@@ -119,7 +126,7 @@ def test_what_was_lost_is_not_forgotten_because_pods_are_replaced() -> None:
 
 
 def test_pods_under_a_fault_stay_those_of_their_run() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True)))
     world.pass_time(4)
     run = world.run("t/1/0/n1/1")
@@ -137,7 +144,7 @@ def test_pods_under_a_fault_stay_those_of_their_run() -> None:
 
 
 def test_pods_that_end_during_a_look_up_are_looked_up_again() -> None:
-    world = World(4)
+    world = StateMachineDriver(4)
     old = replace(pod_step("one", "n1", "n2"), retarget=True)
     world.accept("t", orchestration("parallel", old))
     world.pass_time(4)
@@ -151,7 +158,7 @@ def test_pods_that_end_during_a_look_up_are_looked_up_again() -> None:
 
 
 def test_another_node_asks_the_probes_once_pods_are_on_the_one_that_did() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     old = replace(pod_step("one", "n1"), retarget=True, duration_seconds=30.0)
     world.accept("t", orchestration("parallel", old, steady_state=(probe(),)))
     world.until(lambda: bool(world.timeline("active")))
@@ -162,20 +169,20 @@ def test_another_node_asks_the_probes_once_pods_are_on_the_one_that_did() -> Non
 
 
 def test_a_service_that_breaks_together_with_its_pod_has_not_borne_the_stage() -> None:
-    world = World(3)
-    stage = replace(pod_step("slow 100", "n1"), retarget=True, stage=Stage("slow", "latencyMs", 100.0))
+    world = StateMachineDriver(3)
+    stage = replace(pod_step("slow 100", "n1"), retarget=True, stage=StepStage("slow", "latencyMs", 100.0))
     world.accept("t", orchestration("parallel", stage, steady_state=(probe(),)))
     world.until(lambda: bool(world.timeline("active")))
     world.pass_time(4)
     target_ends(world)
-    world.answers["answers"] = BAD
+    world.answers["answers"] = PROBE_FAILED
     world.pass_time(7)
-    world.answers["answers"] = GOOD
+    world.answers["answers"] = PROBE_PASSED
     assert world.finish("t").explanation.reasons[0] == BreakingPoint("slow", "latencyMs", breaks=100)
 
 
 def test_a_node_gets_no_more_pods_than_may_have_faults_at_once() -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     old = replace(pod_step("one", "n1", "n2"), retarget=True)
     world.accept("t", orchestration("sequential", old, limits=SafetyLimits(max_pods=1)))
     world.pass_time(4)
@@ -186,7 +193,7 @@ def test_a_node_gets_no_more_pods_than_may_have_faults_at_once() -> None:
 
 
 def test_pods_that_are_gone_before_their_run_begins_are_looked_up_again() -> None:
-    world = World(2)
+    world = StateMachineDriver(2)
     world.nodes["n1"].asks = False  # as a node does that does not find them
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True)))
     world.pass_time(limits.OFFER_TIMEOUT + 1)
@@ -196,19 +203,19 @@ def test_pods_that_are_gone_before_their_run_begins_are_looked_up_again() -> Non
 
 
 def test_pods_that_never_have_a_run_fail_their_step() -> None:
-    world = World(1)
+    world = StateMachineDriver(1)
     world.nodes["n1"].asks = False
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True)))
     while "t" in world.state.tasks:
         world.pass_time(1)
         if "t" in world.state.tasks and world.state.runs_of("t")[-1].ended:
             replace_all(world, "n1")
-    assert_reason(world.result("t").explanation, StepFailed, run_reason=reasons.NOBODY_ASKED)
-    assert len(world.timeline("planned")) == 1 + limits.REPLACEMENTS
+    assert_reason(world.result("t").explanation, StepFailed, run_reason=reasons.NOT_REQUESTED)
+    assert len(world.timeline("planned")) == 1 + limits.MAX_RETARGETS
 
 
 def test_runs_on_more_and_more_nodes_are_reserved_for() -> None:
-    world = World(6)
+    world = StateMachineDriver(6)
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True, duration_seconds=60.0)))
     first = world.state.tasks["t"].reserved
     for node in ("n2", "n3", "n4", "n5", "n6"):
@@ -216,4 +223,4 @@ def test_runs_on_more_and_more_nodes_are_reserved_for() -> None:
         target_ends(world)
         replace_all(world, node)
         task = world.state.tasks["t"]
-        assert task.reserved - first >= len(world.state.runs) * admission.run_size(task, 0)
+        assert task.reserved - first >= len(world.state.runs) * admission.max_run_bytes(task, 0)

@@ -13,7 +13,7 @@ from raftchaos.core.commands import ReplacePods, RunFinished
 from raftchaos.core.progress import Progress
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
-from tests.support.core.state_machine_driver import World, orchestration
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -33,13 +33,13 @@ def experiment(chance: random.Random) -> ResolvedOrchestration:
     return orchestration(mode, *steps, iterations=chance.randint(1, 3), steps_in_parallel=chance.random() < 0.3)
 
 
-def kubernetes_acts(world: World, chance: random.Random) -> None:
+def kubernetes_acts(world: StateMachineDriver, chance: random.Random) -> None:
     """Some pods end, and the leader finds others in their place, or in that of any others."""
     for run in [run for run in world.state.runs_of("t") if run.status is RunStatus.ACTIVE and chance.random() < 0.2]:
         world.must(RunFinished(str(run.id), run.node, 1, "interrupted", reasons.REPLACED, [{"touched": 1}]))
     task = world.state.tasks["t"]
     progress = Progress(task, world.state.runs_of("t"))
-    if progress.seeks_pods and task.status == "running":
+    if progress.needs_pod_lookup and task.status == "running":
         name = f"web-{world.now_ms}"
         found = [
             tuple(
@@ -48,12 +48,12 @@ def kubernetes_acts(world: World, chance: random.Random) -> None:
             )
             for step in task.orchestration.steps
         ]
-        world.must(ReplacePods(1, "t", found, progress.off_ms))
+        world.must(ReplacePods(1, "t", found, progress.last_ended_ms))
 
 
 @pytest.mark.parametrize("seed", range(40))
 def test_no_step_is_repeated_for_what_takes_the_place_of_its_pods(seed: int) -> None:
-    chance, world = random.Random(seed), World(len(NODES))
+    chance, world = random.Random(seed), StateMachineDriver(len(NODES))
     wanted = experiment(chance)
     world.accept("t", wanted)
     while "t" in world.state.tasks:

@@ -5,9 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos.core.judging.clients import summarize_clients
-from raftchaos.core.judging.requests import TrafficProbe, reading_of
-from raftchaos.core.measures.cells import ALL, LOAD, REQUEST, Cell, Totals, Waiting, totals
-from raftchaos.core.measures.histogram import LogHistogram, bucket_of
+from raftchaos.core.judging.requests import TrafficProbe, sample_from_bucket
+from raftchaos.core.measures.cells import (
+    ALL_ENDPOINTS,
+    LOAD,
+    REQUEST,
+    PendingRequests,
+    RequestTotals,
+    TrafficBucket,
+    decode_totals,
+)
+from raftchaos.core.measures.histogram import LogHistogram, bucket_index
 from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientsUnanswered
 from raftchaos.model.resolved import ResolvedProbe
 
@@ -21,9 +29,9 @@ def probe(expect: dict[str, Any], **parameters: Any) -> TrafficProbe:
     return TrafficProbe.of(ResolvedProbe("shop", "traffic", parameters, expect))
 
 
-def cell(*answers: tuple[str, int, float], waiting: Waiting | None = None) -> bytes:
+def cell(*answers: tuple[str, int, float], waiting: PendingRequests | None = None) -> bytes:
     """Of endpoint, status (0: the connection broke) and milliseconds."""
-    found = Cell(1, waiting=waiting or Waiting())
+    found = TrafficBucket(1, waiting=waiting or PendingRequests())
     for endpoint, status, latency_ms in answers:
         bad = status == 0 or status >= 500
         for dimension, name in (("type", REQUEST), ("endpoint", endpoint), ("protocol", "http")):
@@ -32,32 +40,32 @@ def cell(*answers: tuple[str, int, float], waiting: Waiting | None = None) -> by
         if status:
             events, errors = found.counts.setdefault("status", {}).get(str(status), (0, 0))
             found.counts["status"][str(status)] = (events + 1, errors + bad)
-            for name in (ALL, endpoint):
+            for name in (ALL_ENDPOINTS, endpoint):
                 found.latencies.setdefault(name, LogHistogram()).add(latency_ms)
     return found.encode()
 
 
 def test_each_promise_has_its_pair_in_a_fixed_order() -> None:
     second = cell(("GET /", 200, 10), ("GET /", 200, 900), ("GET /", 503, 1), ("GET /", 0, 0), ("GET /a", 404, 10))
-    assert reading_of(0, second, probe({**ERRORS, **LATENCY, **RATE})).counts == ((5, 2), (5, 2), (5, 2))
-    assert reading_of(0, second, probe(LATENCY, endpoint="GET /a")).counts == ((1, 0),)
-    assert reading_of(0, second, probe(ERRORS, endpoint="GET /")).counts == ((4, 2),)
-    assert reading_of(0, second, probe(ERRORS, endpoint="GET /b")).counts == ((0, 0),)
+    assert sample_from_bucket(0, second, probe({**ERRORS, **LATENCY, **RATE})).counts == ((5, 2), (5, 2), (5, 2))
+    assert sample_from_bucket(0, second, probe(LATENCY, endpoint="GET /a")).counts == ((1, 0),)
+    assert sample_from_bucket(0, second, probe(ERRORS, endpoint="GET /")).counts == ((4, 2),)
+    assert sample_from_bucket(0, second, probe(ERRORS, endpoint="GET /b")).counts == ((0, 0),)
 
 
 def test_a_request_counts_once_it_has_ended() -> None:
-    second = cell(("GET /", 200, 10), waiting=Waiting(2, 8.0))
-    assert reading_of(0, second, probe({**ERRORS, **LATENCY})).counts == ((1, 0), (1, 0))
+    second = cell(("GET /", 200, 10), waiting=PendingRequests(2, 8.0))
+    assert sample_from_bucket(0, second, probe({**ERRORS, **LATENCY})).counts == ((1, 0), (1, 0))
 
 
 def test_a_second_is_hung_if_somebody_waits_and_nobody_is_answered() -> None:
     hung = [
-        reading_of(START_MS, second, probe(ERRORS)).hung
+        sample_from_bucket(START_MS, second, probe(ERRORS)).is_stalled
         for second in (
             cell(),
-            cell(waiting=Waiting(0, 0.9)),
-            cell(waiting=Waiting(0, 1.2)),
-            cell(("GET /", 200, 10), waiting=Waiting(0, 1.2)),
+            cell(waiting=PendingRequests(0, 0.9)),
+            cell(waiting=PendingRequests(0, 1.2)),
+            cell(("GET /", 200, 10), waiting=PendingRequests(0, 1.2)),
         )
     ]
     assert hung == [False, False, True, False]
@@ -65,19 +73,21 @@ def test_a_second_is_hung_if_somebody_waits_and_nobody_is_answered() -> None:
 
 def test_the_requests_of_a_load_are_those_of_its_cells() -> None:
     counts = {"type": {LOAD: (10, 2)}, "endpoint": {"load shoppers": (10, 2)}}
-    answered = LogHistogram({bucket_of(900): 1, bucket_of(10): 7})
-    second = Cell(1, counts=counts, latencies={"load shoppers": answered}, waiting=Waiting(3, 6.0)).encode()
-    assert reading_of(0, second, probe({**ERRORS, **LATENCY}, load="shoppers")).counts == ((10, 2), (10, 3))
-    assert reading_of(0, second, probe(ERRORS, load="others")).counts == ((0, 0),)
-    assert totals(second).requests == 0, "whoever adds up what proxies relay does not count them again"
+    answered = LogHistogram({bucket_index(900): 1, bucket_index(10): 7})
+    second = TrafficBucket(
+        1, counts=counts, latencies={"load shoppers": answered}, waiting=PendingRequests(3, 6.0)
+    ).encode()
+    assert sample_from_bucket(0, second, probe({**ERRORS, **LATENCY}, load="shoppers")).counts == ((10, 2), (10, 3))
+    assert sample_from_bucket(0, second, probe(ERRORS, load="others")).counts == ((0, 0),)
+    assert decode_totals(second).requests == 0, "whoever adds up what proxies relay does not count them again"
 
 
 def test_a_probe_may_look_at_one_proxy_alone() -> None:
-    second = Cell(1, waiting=Waiting(2, 8.0))
-    second.proxies["shop"] = Totals(10, 4, LogHistogram({bucket_of(900): 6}), Waiting(1, 8.0))
+    second = TrafficBucket(1, waiting=PendingRequests(2, 8.0))
+    second.proxies["shop"] = RequestTotals(10, 4, LogHistogram({bucket_index(900): 6}), PendingRequests(1, 8.0))
     data = second.encode()
-    assert reading_of(0, data, probe({**ERRORS, **LATENCY}, proxy="shop")).counts == ((10, 4), (10, 10))
-    assert reading_of(0, data, probe(ERRORS, proxy="other")).counts == ((0, 0),)
+    assert sample_from_bucket(0, data, probe({**ERRORS, **LATENCY}, proxy="shop")).counts == ((10, 4), (10, 10))
+    assert sample_from_bucket(0, data, probe(ERRORS, proxy="other")).counts == ((0, 0),)
 
 
 def test_what_clients_saw_is_summarized_by_its_main_failure() -> None:

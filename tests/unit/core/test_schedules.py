@@ -7,17 +7,17 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core.snapshot import unpack
-from raftchaos.model.schedules import Freeze, Schedule, When
+from raftchaos.model.schedules import Freeze, Schedule, ScheduleTiming
 from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
-from tests.support.core.assertions import refused
-from tests.support.core.state_machine_driver import START_MS, World, orchestration
+from tests.support.core.assertions import assert_refused
+from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
 DUE = START_MS + 60_000
 
 
-def _scheduled(**changes: Any) -> World:
-    world = World()
-    wanted = Schedule("test", orchestration(), When(cron="* * * * *"), next_ms=DUE, **changes)
+def _scheduled(**changes: Any) -> StateMachineDriver:
+    world = StateMachineDriver()
+    wanted = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_ms=DUE, **changes)
     world.must(c.SaveSchedule(wanted))
     world.now_ms = DUE
     return world
@@ -53,15 +53,15 @@ def test_a_long_task_is_not_forgotten_for_the_times_at_which_nothing_started() -
 def test_whoever_saved_a_schedule_does_not_approve_its_tasks() -> None:
     world = _scheduled()
     careful = orchestration(require_approval=True)
-    world.do(c.SaveSchedule(Schedule("test", careful, When(cron="* * * * *"), next_ms=DUE)), by="ada")
+    world.do(c.SaveSchedule(Schedule("test", careful, ScheduleTiming(cron="* * * * *"), next_ms=DUE)), by="ada")
     task = world.must(_fire(orchestration=careful))["task"]
-    refused(world.do(c.ApproveTask(task), by="ada"), "refused", "needs another person")
+    assert_refused(world.do(c.ApproveTask(task), by="ada"), "refused", "needs another person")
     assert world.do(c.ApproveTask(task), by="grace")["status"] == "pending"
 
 
 def test_a_schedule_starts_nothing_for_somebody_who_may_not_run_experiments_any_more() -> None:
-    world = World()
-    wanted = Schedule("test", orchestration(), When(cron="* * * * *"), next_ms=DUE)
+    world = StateMachineDriver()
+    wanted = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_ms=DUE)
     for number, name in enumerate(("ada", "grace")):
         world.must(c.CreateToken(f"{number:016x}", name, "operator", bytes(32), 3600))
     world.do(c.SaveSchedule(wanted), by="ada", way=f"token:{0:016x}")
@@ -129,7 +129,7 @@ def test_nothing_starts_in_a_freeze() -> None:
 
 
 def test_a_clock_that_is_ahead_for_a_while_ends_no_freeze_for_good() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.must(c.AddFreeze(Freeze("f", DUE, DUE + 1000, "Christmas sale")))
     world.now_ms = DUE + 10**9
     world.must(c.AddFreeze(Freeze("g", DUE + 10**9, DUE + 2 * 10**9, "")))
@@ -138,11 +138,11 @@ def test_a_clock_that_is_ahead_for_a_while_ends_no_freeze_for_good() -> None:
 
 
 def test_freezes_that_are_over_make_room() -> None:
-    world = World()
-    for number in range(3 * limits.FREEZES):
+    world = StateMachineDriver()
+    for number in range(3 * limits.MAX_FREEZES):
         world.must(c.AddFreeze(Freeze(f"f{number}", DUE + number, DUE + number + 1, "")))
         world.now_ms = DUE + number + 1
-    assert list(world.state.freezes) == [f"f{number}" for number in range(limits.FREEZES, 3 * limits.FREEZES)]
+    assert list(world.state.freezes) == [f"f{number}" for number in range(limits.MAX_FREEZES, 3 * limits.MAX_FREEZES)]
     world.now_ms = DUE - 1
     assert "there are 199 freezes" in world.do(c.AddFreeze(Freeze("f299", DUE, DUE + 999, "")))["error"]
 

@@ -12,8 +12,8 @@ from raftchaos import limits
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core import commands as c
 from raftchaos.core import snapshot
-from raftchaos.core.exploring.nodes import may_deal
-from raftchaos.core.exploring.writing import is_due
+from raftchaos.core.exploring.nodes import may_assign_trials
+from raftchaos.core.exploring.writing import is_write_due
 from raftchaos.core.history import FinishedTask
 from raftchaos.model.events import EventType
 from raftchaos.model.reasons.base import BaseReason, NameSample
@@ -39,7 +39,17 @@ from raftchaos.model.reasons.search import (
     WeakSpotsFound,
 )
 from raftchaos.model.reasons.steady_state import SearchExposure
-from raftchaos.model.weak_spots import Arm, Cell, Doubt, Ending, Findings, Passing, Reach, State, WeakSpot
+from raftchaos.model.weak_spots import (
+    ArmResult,
+    ExplorationEndReason,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    ProxyReach,
+    UndecidedReason,
+    WeakSpot,
+)
 from tests.support.reasons import assert_reason
 from tests.support.search_cluster import (
     FAULT_SETS,
@@ -52,7 +62,10 @@ from tests.support.search_cluster import (
 
 
 def spot(*faults: int) -> WeakSpot:
-    arms = (Arm(faults, 9, 9, 0, 5.0), *(Arm(part, 9, 0, 0, 5.0) for part in combinations(faults, len(faults) - 1)))
+    arms = (
+        ArmResult(faults, 9, 9, 0, 5.0),
+        *(ArmResult(part, 9, 0, 0, 5.0) for part in combinations(faults, len(faults) - 1)),
+    )
     return WeakSpot(faults, ("GET /checkout",), arms, 20.0)
 
 
@@ -73,15 +86,17 @@ def test_nothing_is_dealt_before_approval_or_while_a_node_is_about_to_take_part(
     assert not shop.state.runs
     assert shop.do(c.ApproveTask("t"), by="another")["ok"]
     shop.until(shop.active)
-    assert not may_deal(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms)
+    assert not may_assign_trials(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms)
     shop.nodes["n2"].asks = True
     shop.pass_time(1)
-    assert may_deal(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms)
+    assert may_assign_trials(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms)
 
 
 def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
     shop = SearchCluster().begin()
-    shop.find(weak_spots=(spot(1, 3),), ending=Ending.NONE).find(weak_spots=(spot(1, 3), spot(0)), failed=143)
+    shop.find(weak_spots=(spot(1, 3),), ending=ExplorationEndReason.NONE).find(
+        weak_spots=(spot(1, 3), spot(0)), failed=143
+    )
     assert shop.ending() == (
         "completed",
         "failed: 2 weak spots in 11 min, such as stock down; of 16 500 requests that took part, 143 failed",
@@ -94,15 +109,17 @@ def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
     assert view.ended_ms - view.started_ms < 40_000
 
 
-def with_cell(faults: tuple[int, ...], state: State, doubt: Doubt = Doubt.NONE) -> tuple[Cell, ...]:
-    return tuple(Cell(faults, state, 3, 0, doubt) if cell.faults == faults else cell for cell in HELD_CELLS)
+def with_cell(
+    faults: tuple[int, ...], state: FaultSetState, doubt: UndecidedReason = UndecidedReason.NONE
+) -> tuple[FaultSetResult, ...]:
+    return tuple(FaultSetResult(faults, state, 3, 0, doubt) if cell.faults == faults else cell for cell in HELD_CELLS)
 
 
-def passing(found: Passing) -> tuple[Reach, ...]:
+def passing(found: HeaderPropagation) -> tuple[ProxyReach, ...]:
     return REACHED_PROXIES[0], replace(REACHED_PROXIES[1], passing=found)
 
 
-def at_mail(problem: Passing) -> dict[str, Any]:
+def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
     """Return the facts of a problem with the header at the proxy `mail` alone."""
     return {"passing": problem, "header": "baggage", "proxies": NameSample.of(["mail"]), "arrives_nowhere": False}
 
@@ -113,12 +130,12 @@ def at_mail(problem: Passing) -> dict[str, Any]:
         ({}, {}, "passed", AllSetsHeld, {"held": 8, "total": 8, "has_known_weak_spots": False}),
         (
             {},
-            {"cells": with_cell((0, 2), State.NEVER_TOGETHER)},
+            {"cells": with_cell((0, 2), FaultSetState.NEVER_TOGETHER)},
             "passed",
             AllSetsHeld,
             {"held": 7, "unused_combinations": 1},
         ),
-        ({}, {"cells": with_cell((0,), State.NEVER_TOGETHER)}, "passed", AllSetsHeld, {"unreached_faults": 1}),
+        ({}, {"cells": with_cell((0,), FaultSetState.NEVER_TOGETHER)}, "passed", AllSetsHeld, {"unreached_faults": 1}),
         (
             {},
             {"unsearched": ("POST /buy",), "unsearched_share": 0.01},
@@ -135,7 +152,13 @@ def at_mail(problem: Passing) -> dict[str, Any]:
             AllSetsHeld,
             {"has_known_weak_spots": True},
         ),
-        ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", AllSetsHeld, {"held": 8, "total": 8}),
+        (
+            {"everybody": ["mail"]},
+            {"reach": passing(HeaderPropagation.NOT_HTTP)},
+            "passed",
+            AllSetsHeld,
+            {"held": 8, "total": 8},
+        ),
         (
             {"everybody": ["stock", "mail"]},
             {"cells": HELD_CELLS[:4]},
@@ -145,45 +168,51 @@ def at_mail(problem: Passing) -> dict[str, Any]:
         ),
         (
             {},
-            {"cells": with_cell((2,), State.UNDECIDED, Doubt.NO_EFFECT)},
+            {"cells": with_cell((2,), FaultSetState.UNDECIDED, UndecidedReason.NO_EFFECT)},
             "inconclusive",
             SetInDoubt,
-            {"doubt": Doubt.NO_EFFECT},
+            {"doubt": UndecidedReason.NO_EFFECT},
         ),
         (
             {},
-            {"reach": passing(Passing.DROPPED)[1:]},
+            {"reach": passing(HeaderPropagation.DROPPED)[1:]},
             "inconclusive",
             ProxiesNotReached,
-            {"passing": Passing.DROPPED, "entry": "shop", "arrives_nowhere": True},
+            {"passing": HeaderPropagation.DROPPED, "entry": "shop", "arrives_nowhere": True},
         ),
-        ({"atOnce": 3}, {"ending": Ending.NONE}, "inconclusive", SearchUnfinished, {"obstacle": SearchOutOfTime()}),
-        ({}, {"ending": Ending.BUDGET}, "inconclusive", SearchUnfinished, {}),
-        ({}, {"ending": Ending.FULL}, "inconclusive", SearchUnfinished, {"obstacle": FindingsFull()}),
         (
             {"atOnce": 3},
-            {"ending": Ending.NONE, "weak_spots": (spot(0),)},
+            {"ending": ExplorationEndReason.NONE},
+            "inconclusive",
+            SearchUnfinished,
+            {"obstacle": SearchOutOfTime()},
+        ),
+        ({}, {"ending": ExplorationEndReason.BUDGET}, "inconclusive", SearchUnfinished, {}),
+        ({}, {"ending": ExplorationEndReason.FULL}, "inconclusive", SearchUnfinished, {"obstacle": FindingsFull()}),
+        (
+            {"atOnce": 3},
+            {"ending": ExplorationEndReason.NONE, "weak_spots": (spot(0),)},
             "failed",
             MoreWeakSpotsPossible,
             {"gaps": (SearchUnfinished(SearchOutOfTime()),)},
         ),
         (
             {},
-            {"cells": (), "ending": Ending.NONE, "weak_spots": (spot(0),)},
+            {"cells": (), "ending": ExplorationEndReason.NONE, "weak_spots": (spot(0),)},
             "failed",
             SetsUndecided,
             {"example": ("stock slow",)},
         ),
         (
             {},
-            {"cells": tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in FAULT_SETS)},
+            {"cells": tuple(FaultSetResult(one, FaultSetState.NEVER_TOGETHER, 0, 0) for one in FAULT_SETS)},
             "inconclusive",
             NoFaultReachedRequests,
             {},
         ),
         (
             {},
-            {"cells": (), "reach": (), "ending": Ending.NONE},
+            {"cells": (), "reach": (), "ending": ExplorationEndReason.NONE},
             "inconclusive",
             SetsUndecided,
             {"count": 8, "total": 8, "unit": "faultsAndPairs"},
@@ -197,29 +226,53 @@ def at_mail(problem: Passing) -> dict[str, Any]:
         ),
         (
             {},
-            {"cells": with_cell((2,), State.UNDECIDED, Doubt.ERROR_TEXT)},
+            {"cells": with_cell((2,), FaultSetState.UNDECIDED, UndecidedReason.ERROR_TEXT)},
             "inconclusive",
             SetInDoubt,
-            {"doubt": Doubt.ERROR_TEXT},
+            {"doubt": UndecidedReason.ERROR_TEXT},
         ),
         (
             {},
-            {"cells": with_cell((2,), State.UNDECIDED, Doubt.RARE)},
+            {"cells": with_cell((2,), FaultSetState.UNDECIDED, UndecidedReason.RARE)},
             "inconclusive",
             SetInDoubt,
-            {"doubt": Doubt.RARE},
+            {"doubt": UndecidedReason.RARE},
         ),
-        ({}, {"cells": (), "ending": Ending.BUDGET}, "inconclusive", FailureBudgetSpent, {}),
-        ({}, {"cells": (), "ending": Ending.NONE}, "inconclusive", SearchOutOfTime, {}),
-        ({}, {"reach": passing(Passing.DROPPED)}, "inconclusive", ProxiesNotReached, at_mail(Passing.DROPPED)),
-        ({}, {"reach": passing(Passing.REWRITTEN)}, "inconclusive", ProxiesNotReached, at_mail(Passing.REWRITTEN)),
-        ({}, {"reach": passing(Passing.SOMETIMES)}, "inconclusive", ProxiesNotReached, at_mail(Passing.SOMETIMES)),
-        ({}, {"reach": passing(Passing.NOT_HTTP)}, "inconclusive", ProxiesNotReached, at_mail(Passing.NOT_HTTP)),
-        ({}, {"reach": REACHED_PROXIES[:1]}, "inconclusive", ProxiesNotReached, at_mail(Passing.UNUSED)),
-        ({"lookOnly": True}, {"cells": (), "ending": Ending.LOOKED}, "observed", TrafficSurveyed, {}),
+        ({}, {"cells": (), "ending": ExplorationEndReason.BUDGET}, "inconclusive", FailureBudgetSpent, {}),
+        ({}, {"cells": (), "ending": ExplorationEndReason.NONE}, "inconclusive", SearchOutOfTime, {}),
+        (
+            {},
+            {"reach": passing(HeaderPropagation.DROPPED)},
+            "inconclusive",
+            ProxiesNotReached,
+            at_mail(HeaderPropagation.DROPPED),
+        ),
+        (
+            {},
+            {"reach": passing(HeaderPropagation.REWRITTEN)},
+            "inconclusive",
+            ProxiesNotReached,
+            at_mail(HeaderPropagation.REWRITTEN),
+        ),
+        (
+            {},
+            {"reach": passing(HeaderPropagation.SOMETIMES)},
+            "inconclusive",
+            ProxiesNotReached,
+            at_mail(HeaderPropagation.SOMETIMES),
+        ),
+        (
+            {},
+            {"reach": passing(HeaderPropagation.NOT_HTTP)},
+            "inconclusive",
+            ProxiesNotReached,
+            at_mail(HeaderPropagation.NOT_HTTP),
+        ),
+        ({}, {"reach": REACHED_PROXIES[:1]}, "inconclusive", ProxiesNotReached, at_mail(HeaderPropagation.UNUSED)),
+        ({"lookOnly": True}, {"cells": (), "ending": ExplorationEndReason.LOOKED}, "observed", TrafficSurveyed, {}),
         (
             {"lookOnly": True},
-            {"requests": 0, "ending": Ending.NONE},
+            {"requests": 0, "ending": ExplorationEndReason.NONE},
             "inconclusive",
             EntryIdle,
             {"proxy": "shop"},
@@ -255,7 +308,7 @@ def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool) 
     shop = (
         SearchCluster()
         .begin(search_experiment({"everybody": ["mail"]}))
-        .find(ending=Ending.NONE, turn=2, weak_spots=(spot(0),))
+        .find(ending=ExplorationEndReason.NONE, turn=2, weak_spots=(spot(0),))
     )
     shop.others = 100, 100
     shop.pass_time(2)
@@ -289,15 +342,17 @@ def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused(
     dealt = []
     for _ in range(2):
         shop.pass_time(40)
-        dealt.append(may_deal(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms))
+        dealt.append(may_assign_trials(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms))
     assert dealt == [False, True]
-    line = shop.find(cells=with_cell((0, 2), State.NEVER_TOGETHER)).ending()[1]
+    line = shop.find(cells=with_cell((0, 2), FaultSetState.NEVER_TOGETHER)).ending()[1]
     assert line.startswith("inconclusive")
     assert_reason(shop.result("t").explanation, ProxyLeftSearch, proxy="mail")
 
 
 def test_it_ends_when_no_entry_is_left() -> None:
-    shop = SearchCluster().begin(search_experiment(customersPercent=100)).find(cells=(), ending=Ending.NONE)
+    shop = (
+        SearchCluster().begin(search_experiment(customersPercent=100)).find(cells=(), ending=ExplorationEndReason.NONE)
+    )
     shop.fail("n1")
     shop.pass_time(50)
     assert shop.active() == ["n2"]
@@ -308,7 +363,7 @@ def test_it_ends_when_no_entry_is_left() -> None:
 
 
 def test_it_continues_after_a_pause() -> None:
-    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=Ending.NONE)
+    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=ExplorationEndReason.NONE)
     shop.must(c.PauseTask("t"))
     shop.pass_time(5)
     assert not shop.active()
@@ -322,7 +377,7 @@ def test_it_continues_after_a_pause() -> None:
     [(c.CancelTask("t"), "cancelled"), (c.Halt("h", "fire", "n1"), "halted"), (c.PauseTask("t"), "failed")],
 )
 def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> None:
-    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=Ending.NONE)
+    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=ExplorationEndReason.NONE)
     assert snapshot.unpack(shop.machine.snapshot()).state.tasks["t"].searched == shop.state.tasks["t"].searched
     shop.must(command)
     ended, line = shop.ending()
@@ -333,10 +388,10 @@ def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> N
 
 def test_findings_that_do_not_fit_the_search_or_its_room_are_refused() -> None:
     shop = SearchCluster().begin()
-    for wrong in (Findings(weak_spots=(spot(4),)), Findings(turn=4), Findings(memory=bytes(limits.EXPLORE_FINDINGS))):
+    for wrong in (Findings(weak_spots=(spot(4),)), Findings(turn=4), Findings(memory=bytes(limits.MAX_FINDINGS_BYTES))):
         assert not shop.do(c.RecordFindings(shop.term, "t", wrong))["ok"]
     before = len(shop.machine.snapshot())
-    shop.find(Findings(memory=bytes(limits.EXPLORE_FINDINGS - 20)))
+    shop.find(Findings(memory=bytes(limits.MAX_FINDINGS_BYTES - 20)))
     assert 90_000 < len(shop.machine.snapshot()) - before < shop.state.tasks["t"].reserved
 
 
@@ -349,7 +404,7 @@ def names(ended: FinishedTask) -> list[list[str]]:
 def test_the_summary_keeps_weak_spots_as_long_as_they_fit(count: int, all_fit: bool) -> None:
     proxies = [f"service-number-{number}" for number in range(40)]
     shop = SearchCluster({"n1": ["shop", *proxies]}).begin(search_experiment({"proxies": proxies}))
-    cells = tuple(Cell(faults, State.HELD, 150, 0) for faults in combinations(range(80), 2))
+    cells = tuple(FaultSetResult(faults, FaultSetState.HELD, 150, 0) for faults in combinations(range(80), 2))
     shop.find(weak_spots=tuple(spot(2 * number, 79) for number in range(count)), cells=cells)
     found = names(shop.finish("t"))
     assert len(found) == count if all_fit else 20 < len(found) < count
@@ -357,10 +412,10 @@ def test_the_summary_keeps_weak_spots_as_long_as_they_fit(count: int, all_fit: b
 
 
 def test_counts_alone_are_written_seldom_if_they_are_many_and_news_at_once() -> None:
-    task = SearchCluster().begin().find(ending=Ending.NONE, memory=bytes(40_000)).state.tasks["t"]
+    task = SearchCluster().begin().find(ending=ExplorationEndReason.NONE, memory=bytes(40_000)).state.tasks["t"]
     known = task.searched.findings
     counted = replace(known, requests=known.requests + 1)
-    assert [is_due(task, counted, seconds) for seconds in (1, 4, 6)] == [False, False, True]
-    for news in ({"failed": 1}, {"turn": 0}, {"weak_spots": (spot(0),)}, {"ending": Ending.BUDGET}):
-        assert [is_due(task, replace(known, **news), seconds) for seconds in (0.9, 1)] == [False, True]
-    assert not is_due(task, known, 100)
+    assert [is_write_due(task, counted, seconds) for seconds in (1, 4, 6)] == [False, False, True]
+    for news in ({"failed": 1}, {"turn": 0}, {"weak_spots": (spot(0),)}, {"ending": ExplorationEndReason.BUDGET}):
+        assert [is_write_due(task, replace(known, **news), seconds) for seconds in (0.9, 1)] == [False, True]
+    assert not is_write_due(task, known, 100)

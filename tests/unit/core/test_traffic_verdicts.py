@@ -8,9 +8,9 @@ import pytest
 
 from raftchaos.core.commands import PauseTask, ResumeTask
 from raftchaos.core.history import FinishedTask
-from raftchaos.core.judging.readings import ClientTrafficSource, ProbeSource, Sent
-from raftchaos.core.judging.steady_state import SteadyStates
-from raftchaos.core.measures.cells import Waiting
+from raftchaos.core.judging.readings import ClientTrafficSource, ProbeSource, TaskSample
+from raftchaos.core.judging.steady_state import SteadyStateEvaluator
+from raftchaos.core.measures.cells import PendingRequests
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.explanation import Explanation
@@ -18,7 +18,7 @@ from raftchaos.model.reasons.observations import FailedRequests, NoGoodAnswer, O
 from raftchaos.model.reasons.steady_state import ClientsAllFailed, DuringFaults, FaultsSurvived
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.model.statuses import ReasonCategory, TaskStatus
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason, slowed
 
 OF_LOAD = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
@@ -30,7 +30,7 @@ def of_clients(share: float) -> ResolvedProbe:
 
 
 def test_what_a_service_does_while_a_task_is_paused_is_not_held_against_it() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.accept("t", orchestration("parallel", steady_state=(of_clients(0.01),)))
 
     def relay(seconds: int, failed: int) -> None:
@@ -52,7 +52,7 @@ def test_what_a_service_does_while_a_task_is_paused_is_not_held_against_it() -> 
 
 
 def test_nor_before_its_first_fault() -> None:
-    world = World()
+    world = StateMachineDriver()
     late = step("one", 10.0, delay_before_seconds=60.0)
     world.accept("t", orchestration("parallel", late, steady_state=(of_clients(0.01),)))
     for second in range(200):
@@ -64,7 +64,7 @@ def test_nor_before_its_first_fault() -> None:
     assert world.result("t").verdict == "passed"
 
 
-def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bool]]) -> FinishedTask:
+def play(world: StateMachineDriver, seconds: float, under: Callable[[int], tuple[int, int, bool]]) -> FinishedTask:
     """A fault of this length. `under` says of each second from its begin on how many requests there were, how many of
     them failed, and whether somebody waited in vain."""
     world.accept("t", orchestration("parallel", step("one", seconds), steady_state=(of_clients(0.5),)))
@@ -73,7 +73,7 @@ def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bo
         world.now_ms += 1000
         faulty += any(run.active_ms for run in world.state.runs.values())
         asked, bad, hung = under(faulty) if faulty else (20, 0, False)
-        world.tell("t", ProbeSource(0), asked, bad, waiting=Waiting(hung, 2.0 * hung))
+        world.tell("t", ProbeSource(0), asked, bad, waiting=PendingRequests(hung, 2.0 * hung))
         world.settle()
     return world.result("t")
 
@@ -90,26 +90,28 @@ def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bo
 def test_an_outage_breaks_the_service_if_it_is_clearly_longer_than_tolerated(
     outage: int, verdict: str, reason: BaseReason
 ) -> None:
-    result = play(World(), 12.0, lambda second: (20, 20 if 2 <= second < 2 + outage else 0, False))
+    result = play(StateMachineDriver(), 12.0, lambda second: (20, 20 if 2 <= second < 2 + outage else 0, False))
     assert (result.verdict, result.explanation.reasons[0]) == (verdict, reason)
 
 
 def test_an_outage_begins_when_nobody_is_answered_and_not_when_the_first_client_gives_up() -> None:
     """Its clients wait for 5 s, and the outage lasts for 8 s: 3 s with failures, which alone would be tolerated."""
-    result = play(World(), 12.0, lambda at: (0 if 2 <= at < 7 else 5, 5 if 7 <= at < 10 else 0, 2 <= at < 7))
+    result = play(
+        StateMachineDriver(), 12.0, lambda at: (0 if 2 <= at < 7 else 5, 5 if 7 <= at < 10 else 0, 2 <= at < 7)
+    )
     assert result.verdict == "failed"
     assert_reason(result.explanation, OutageTooLong)
 
 
 def test_a_fault_under_which_every_request_fails_is_no_pass_however_short_it_is() -> None:
-    result = play(World(), 4.5, lambda at: (20, 20 * (at <= 5), False))
+    result = play(StateMachineDriver(), 4.5, lambda at: (20, 20 * (at <= 5), False))
     doubt = DuringFaults((slowed("web", 5),), NoGoodAnswer(FailedRequests("clients", 100, 100)))
     assert (result.verdict, result.explanation) == ("inconclusive", Explanation.of(ReasonCategory.UNKNOWN, doubt))
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
 def test_an_outage_before_the_first_fault_is_not_its_doing(new_leader: bool) -> None:
-    world = World()
+    world = StateMachineDriver()
     world.accept("t", orchestration("parallel", step("one", 12.0), steady_state=(of_clients(0.5),)))
     told = [
         world.tell("t", ProbeSource(0), 2, 2 if -20 < second <= -13 else 0, at_ms=world.now_ms + 1000 * second)
@@ -121,8 +123,8 @@ def test_an_outage_before_the_first_fault_is_not_its_doing(new_leader: bool) -> 
         world.settle()
         if new_leader and any(run.active_ms for run in world.state.runs.values()):
             new_leader = False
-            world.services = SteadyStates()
-            world.services.hear(world.now_ms, world.state, "n1", told)
+            world.services = SteadyStateEvaluator()
+            world.services.on_samples(world.now_ms, world.state, "n1", told)
     result = world.result("t")
     assert result.verdict == "passed"
     assert result.judged.probes[0].under.bad == 0
@@ -130,18 +132,18 @@ def test_an_outage_before_the_first_fault_is_not_its_doing(new_leader: bool) -> 
 
 def test_a_new_leader_judges_the_traffic_of_all_nodes_together() -> None:
     """Where the fault is every request fails, but few requests go there."""
-    world = World(2)
+    world = StateMachineDriver(2)
     world.accept("t", orchestration("parallel", step("long", 60.0), steady_state=(of_clients(0.05),)))
-    told: dict[str, list[Sent]] = {"n1": [], "n2": []}
+    told: dict[str, list[TaskSample]] = {"n1": [], "n2": []}
     for _ in range(30):
         world.now_ms += 1000
         told["n1"].append(world.tell("t", ProbeSource(0), 10, 10))
         told["n2"].append(world.tell("t", ProbeSource(0), 990, 0, node="n2"))
         world.settle()
     assert world.state.tasks["t"].status is TaskStatus.RUNNING
-    world.services = SteadyStates()
+    world.services = SteadyStateEvaluator()
     for name, sent in told.items():
-        world.services.hear(world.now_ms, world.state, name, sent)
+        world.services.on_samples(world.now_ms, world.state, name, sent)
         world.settle()
     assert world.state.tasks["t"].status is TaskStatus.RUNNING
 
@@ -149,7 +151,7 @@ def test_a_new_leader_judges_the_traffic_of_all_nodes_together() -> None:
 @pytest.mark.parametrize("late", [0, 1500])
 def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> None:
     """Until the last fault was off, also if nodes tell of a second somewhat later."""
-    world = World()
+    world = StateMachineDriver()
     world.accept("t", orchestration("parallel", step("one", 5.0)))
     while "t" in world.state.tasks:
         world.now_ms += 500
@@ -167,7 +169,7 @@ def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> No
 # ---- loads
 
 
-def under_load(world: World, bad: int, *probes: ResolvedProbe) -> None:
+def under_load(world: StateMachineDriver, bad: int, *probes: ResolvedProbe) -> None:
     """A task whose load gets so many bad answers of 50 each second; its fault is on for ten seconds."""
     world.accept("t", orchestration("parallel", steady_state=probes, load=(LOAD,)))
     while "t" in world.state.tasks:
@@ -180,26 +182,26 @@ def under_load(world: World, bad: int, *probes: ResolvedProbe) -> None:
 
 def test_nothing_is_broken_before_a_load_has_told_how_the_service_does() -> None:
     """Its first requests come with the task, so there is no minute before that could tell."""
-    world = World()
+    world = StateMachineDriver()
     under_load(world, 50, OF_LOAD)
     result = world.result("t")
     assert result.verdict == "inconclusive"
     assert_reason(result.explanation, FailedRequests, probe="served")
     assert not result.started_ms
-    world = World()
+    world = StateMachineDriver()
     under_load(world, 0, OF_LOAD)
     assert world.result("t").verdict == "passed"
 
 
 def test_what_a_load_saw_is_what_clients_saw() -> None:
-    world = World()
+    world = StateMachineDriver()
     under_load(world, 50)
     assert world.result("t").verdict == "observed"
     assert world.result("t").explanation.reasons == (ClientsAllFailed(10, total_seconds=10),)
 
 
 def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> None:
-    world = World()
+    world = StateMachineDriver()
     world.accept("t", orchestration("parallel", steady_state=(OF_LOAD,), load=(LOAD,)))
     world.must(PauseTask("t"))
     for second in range(250):
@@ -221,7 +223,7 @@ def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> No
 )
 def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, verdict: str, failed: int) -> None:
     """Half of the requests hang in these seconds of a fault, for ten seconds beyond its end. Two always wait."""
-    world = World()
+    world = StateMachineDriver()
     world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
     second, waiting = -1, 0
     while "t" in world.state.tasks:
@@ -230,7 +232,7 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
         ended = waiting if second == 30 and end != "never" else 0
         waiting += 10 * (second in hang) - ended
         asked, oldest = 20 - 10 * (second in hang) + ended, second - hang[0] + 1 if waiting else 0.5
-        world.tell("t", ProbeSource(0), asked, ended * (end == "fail"), waiting=Waiting(waiting + 2, oldest))
+        world.tell("t", ProbeSource(0), asked, ended * (end == "fail"), waiting=PendingRequests(waiting + 2, oldest))
         world.settle()
     result = world.result("t")
     assert result.verdict == verdict
@@ -241,22 +243,28 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
 
 
 def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
-    result = play(World(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False))
+    result = play(
+        StateMachineDriver(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False)
+    )
     (seen,) = result.judged.probes
     assert (seen.under.asked, seen.under.bad) == (80, 0)
 
 
-_NOBODY = Waiting()
-_HARMLESS: dict[str, Callable[[int], tuple[int, int, Waiting]]] = {
+_NOBODY = PendingRequests()
+_HARMLESS: dict[str, Callable[[int], tuple[int, int, PendingRequests]]] = {
     "clients retry at once in a short outage": lambda at: (500, 500, _NOBODY) if at in (9, 10) else (20, 0, _NOBODY),
-    "a poll is open while it recovers": lambda at: (20, 20 * (21 <= at < 33), Waiting(1 + 30 * (18 < at < 33), 99)),
-    "more and more long polls are open": lambda at: (5, 0, Waiting(20 + 3 * min(max(at, 0), 20), 31.0 + at)),
+    "a poll is open while it recovers": lambda at: (
+        20,
+        20 * (21 <= at < 33),
+        PendingRequests(1 + 30 * (18 < at < 33), 99),
+    ),
+    "more and more long polls are open": lambda at: (5, 0, PendingRequests(20 + 3 * min(max(at, 0), 20), 31.0 + at)),
 }
 
 
 @pytest.mark.parametrize("name", _HARMLESS)
 def test_what_is_not_held_against_a_fault(name: str) -> None:
-    world, second = World(), -1
+    world, second = StateMachineDriver(), -1
     world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
     while "t" in world.state.tasks:
         world.now_ms += 1000

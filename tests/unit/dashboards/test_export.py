@@ -10,7 +10,7 @@ import yaml
 from setuptools import Distribution
 
 from raftchaos.cli.main import main
-from raftchaos.dashboards.export import RUNBOOKS, SHIPPED, export, shipped
+from raftchaos.dashboards.export import BUNDLE_DIRECTORY, DEFAULT_RUNBOOKS_URL, bundled_files, export
 from raftchaos.errors import UsageError
 
 PROJECT = Path(__file__).parents[3]
@@ -31,7 +31,7 @@ def test_the_address_of_the_runbooks_is_the_users(tmp_path: Path) -> None:
     assert main(["dashboards", "export", str(tmp_path), "--runbooks", "https://wiki.example/runbooks/"]) == 0
     alerts = (tmp_path / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text()
     assert "runbook_url: https://wiki.example/runbooks/no-leader.md" in alerts
-    assert not [file for file in tmp_path.rglob("*.*") if file.is_file() and RUNBOOKS in file.read_text()]
+    assert not [file for file in tmp_path.rglob("*.*") if file.is_file() and DEFAULT_RUNBOOKS_URL in file.read_text()]
 
 
 @pytest.mark.parametrize(
@@ -51,13 +51,13 @@ def test_a_wheel_carries_all_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
     command = built.get_command_obj("build_py")
     command.ensure_finalized()
     (files,) = (names for package, *_, names in command.data_files if package == "raftchaos.dashboards")
-    assert sorted(files) == sorted(str(file.relative_to(SHIPPED)) for file in shipped())
+    assert sorted(files) == sorted(str(file.relative_to(BUNDLE_DIRECTORY)) for file in bundled_files())
 
 
 def test_what_is_exported_lives_beside_what_is_there() -> None:
     """Whoever copies the files into a folder that is in use loses nothing, and a Grafana has one default only."""
-    assert all(file.name.startswith("raftchaos") for file in shipped())
-    (file,) = (SHIPPED / "provisioning" / "datasources").iterdir()
+    assert all(file.name.startswith("raftchaos") for file in bundled_files())
+    (file,) = (BUNDLE_DIRECTORY / "provisioning" / "datasources").iterdir()
     (source,) = yaml.safe_load(file.read_text())["datasources"]
     assert (source["name"], source.get("isDefault", False)) == ("raftchaos", False)
 
@@ -80,7 +80,7 @@ def test_every_alert_has_a_runbook_a_severity_and_a_summary() -> None:
     rules = yaml.safe_load((PROJECT / "deploy" / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text())
     alerts = [rule for group in rules["groups"] for rule in group["rules"]]
     pages = {file.name for file in (PROJECT / "docs" / "runbooks").glob("*.md")} - {"README.md"}
-    assert {alert["annotations"]["runbook_url"].removeprefix(f"{RUNBOOKS}/") for alert in alerts} == pages
+    assert {alert["annotations"]["runbook_url"].removeprefix(f"{DEFAULT_RUNBOOKS_URL}/") for alert in alerts} == pages
     assert all(alert["labels"]["severity"] in ("critical", "warning") for alert in alerts)
     assert all(alert["annotations"]["summary"].endswith(".") for alert in alerts)
     table = (PROJECT / "docs" / "runbooks" / "README.md").read_text()

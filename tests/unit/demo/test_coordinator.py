@@ -6,7 +6,7 @@ import pytest
 
 import raftchaos
 from raftchaos import DistributedCoordinator, OrchestratedScenario, ScenarioStep
-from raftchaos.errors import MachineUnusable, Unreachable, UsageError
+from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.model.loading import parse_submission
 from raftchaos.subprocesses.launch import free_port
 
@@ -43,7 +43,7 @@ async def test_a_cluster_that_is_not_there() -> None:
 
 
 async def test_a_folder_that_cannot_be_used() -> None:
-    with pytest.raises(MachineUnusable, match="/proc/nothing"):
+    with pytest.raises(HostEnvironmentError, match="/proc/nothing"):
         await DistributedCoordinator("node-1", directory="/proc/nothing").start()
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.cli.demo import outcome_parts
 from raftchaos.cli.output import render
-from raftchaos.demo.demonstration import STEPS, Outcome, all_active, document
+from raftchaos.demo.demonstration import STEPS, DemoOutcome, demo_experiment, is_kill_step_active
 from raftchaos.demo.failover import Failover
 from raftchaos.model.loading import parse_submission
 from tests.support.api.task_views import run, step, task
@@ -16,7 +16,7 @@ from tests.support.api.task_views import run, step, task
 NODES = ("node-1", "node-2", "node-3")
 
 
-def outcome(**more: Any) -> Outcome:
+def outcome(**more: Any) -> DemoOutcome:
     fields: dict[str, Any] = {
         "problems": [],
         "first_task": task(verdict="failed"),
@@ -26,11 +26,11 @@ def outcome(**more: Any) -> Outcome:
         "processes_left": [],
         "seconds": 33.0,
     }
-    return Outcome(**{**fields, **more})
+    return DemoOutcome(**{**fields, **more})
 
 
 def test_the_experiment_is_a_valid_document() -> None:
-    resolved = parse_submission(document("http://127.0.0.1:9000/checkout"), "demo")
+    resolved = parse_submission(demo_experiment("http://127.0.0.1:9000/checkout"), "demo")
     assert [one.name for one in resolved.steps] == [name for name, *_ in STEPS]
     assert all(one.continue_on_failure for one in resolved.steps)
 
@@ -39,9 +39,9 @@ def test_all_active() -> None:
     def second(**more: Any) -> Any:
         return task(steps=[step(), step(*(run(node=node, **more) for node in NODES))])
 
-    assert all_active(second(), 3)
-    assert not all_active(second(status="succeeded"), 3)
-    assert not all_active(None, 3)
+    assert is_kill_step_active(second(), 3)
+    assert not is_kill_step_active(second(status="succeeded"), 3)
+    assert not is_kill_step_active(None, 3)
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_all_active() -> None:
     ],
 )
 def test_what_is_not_as_promised_is_told(
-    found: Outcome, code: int, told: str, capsys: pytest.CaptureFixture[str]
+    found: DemoOutcome, code: int, told: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     render(*outcome_parts(found))
     shown = capsys.readouterr().out

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fakes.fake_proxy_process import ProxyThread
+from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
 
 @pytest.fixture
@@ -21,8 +21,8 @@ def data_dir() -> Iterator[Path]:
 
 
 @pytest.fixture
-def proxy(data_dir: Path) -> Iterator[ProxyThread]:
+def proxy(data_dir: Path) -> Iterator[FakeProxyProcess]:
     """A proxy process that answers on `proxy.sock` of the data directory."""
-    thread = ProxyThread(data_dir / "proxy.sock")
+    thread = FakeProxyProcess(data_dir / "proxy.sock")
     yield thread
     thread.close()

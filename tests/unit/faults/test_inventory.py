@@ -8,8 +8,8 @@ from typing import Any
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults.inventory import take_inventory
 from raftchaos.faults.undo_records import UndoRecord
-from raftchaos.faults.uses import Use
-from raftchaos.model.api.faults import SeenFault
+from raftchaos.faults.uses import Injection
+from raftchaos.model.api.faults import ObservedFault
 from raftchaos.model.parameters import Parameters
 
 RUN = "t/1/0/a/1"
@@ -39,7 +39,7 @@ def record(run: str = RUN) -> UndoRecord:
 
 async def seen(observed: Any, *, on: bool = True, targets: tuple[str, ...] = ("p:a",), run: str = RUN) -> list[Any]:
     fault: Any = Readable("slow", observed)
-    uses = {RUN: [Use(0, fault, target, Parameters(), f"{RUN}#0", 1, on=on) for target in targets]}
+    uses = {RUN: [Injection(0, fault, target, Parameters(), f"{RUN}#0", 1, maybe_active=on) for target in targets]}
     found = await take_inventory({"slow": fault}, uses, [record(run)])
     return [(one.run, one.fault, one.target, one.journal, one.mark) for one in found]
 
@@ -49,33 +49,33 @@ async def test_world_and_journal_agree() -> None:
 
 
 async def test_differences_are_marked() -> None:
-    assert await seen([]) == [(RUN, "slow", "p:a", True, SeenFault.MISSING)]
-    assert await seen([], on=False) == [(RUN, "slow", "p:a", True, SeenFault.DORMANT)]
-    assert await seen([(f"{RUN}#0", "p:a")], on=False) == [(RUN, "slow", "p:a", True, SeenFault.LEFT_OVER)]
+    assert await seen([]) == [(RUN, "slow", "p:a", True, ObservedFault.MISSING)]
+    assert await seen([], on=False) == [(RUN, "slow", "p:a", True, ObservedFault.DORMANT)]
+    assert await seen([(f"{RUN}#0", "p:a")], on=False) == [(RUN, "slow", "p:a", True, ObservedFault.LEFT_OVER)]
     assert await seen([("stranger", "p:x")], on=False) == [
-        ("stranger", "slow", "p:x", False, SeenFault.LEFT_OVER),
-        (RUN, "slow", "p:a", True, SeenFault.DORMANT),
+        ("stranger", "slow", "p:x", False, ObservedFault.LEFT_OVER),
+        (RUN, "slow", "p:a", True, ObservedFault.DORMANT),
     ]
 
 
 async def test_each_target_counts() -> None:
     marks = [one[4] for one in await seen([(f"{RUN}#0", "p:b")], targets=("p:a", "p:b"))]
-    assert marks == [SeenFault.MISSING, ""]
+    assert marks == [ObservedFault.MISSING, ""]
 
 
 async def test_what_cannot_be_read_back_is_said_so() -> None:
     for observed in (None, ProxyUnavailable("it does not answer"), "hangs"):
-        assert [one[4] for one in await seen(observed)] == [SeenFault.UNREADABLE]
+        assert [one[4] for one in await seen(observed)] == [ObservedFault.UNREADABLE]
 
 
 async def test_what_an_earlier_start_left_is_matched_by_its_run() -> None:
     old = "old/1/0/a/1"
     assert await seen([(f"{old}#0", "p:a")], run=old) == [(old, "slow", "p:a", True, "")]
-    assert await seen([], run=old) == [(old, "?", "", True, SeenFault.MISSING)]
+    assert await seen([], run=old) == [(old, "?", "", True, ObservedFault.MISSING)]
 
 
 async def test_what_it_did_so_far_is_told() -> None:
     fault: Any = Readable("slow", [(f"{RUN}#0", "p:a")])
-    use = Use(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, on=True, past={"touched": 2})
+    use = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, maybe_active=True, past_effect={"touched": 2})
     (found,) = await take_inventory({"slow": fault}, {RUN: [use]}, [record()])
     assert found.effect == {"touched": 7}

@@ -19,7 +19,7 @@ from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
 from raftchaos.kubernetes import Json, Kubernetes
 from raftchaos.model.resolved import Pod
-from raftchaos.proxy.process import ProxyProcess
+from raftchaos.proxy.process import ProxySupervisor
 
 PODS = [{"metadata": {"name": f"web-{one}", "namespace": "shop", "uid": f"uid-{one}"}} for one in range(3)]
 ENABLED = {"raftchaos.io/chaos": "enabled"}
@@ -48,13 +48,13 @@ def server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Server:
     (tmp_path / "namespace").write_text("raftchaos-nodes")
     monkeypatch.setattr(records, "SERVICE_ACCOUNT", tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
-    monkeypatch.setattr(Kubernetes, "ask", lambda _, *said: made.ask(*said))
+    monkeypatch.setattr(Kubernetes, "request", lambda _, *said: made.ask(*said))
     return made
 
 
 @pytest.fixture
 def host(data_dir: Path) -> Host:
-    return Host(proxy=ProxyProcess(data_dir / "proxy", SystemClock()), data_dir=data_dir, kubernetes_node="worker")
+    return Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir, kubernetes_node="worker")
 
 
 async def test_a_drain_that_is_reverted_evicts_no_more_pods(server: Server, host: Host) -> None:
@@ -69,7 +69,7 @@ async def test_a_drain_that_is_reverted_evicts_no_more_pods(server: Server, host
             assert reverted.wait(30)
 
     server.before = hold
-    looking = asyncio.create_task(fault.lost())
+    looking = asyncio.create_task(fault.ended_early())
     assert await asyncio.to_thread(evicting.wait, 30)
     await fault.revert("run#0", target)
     reverted.set()

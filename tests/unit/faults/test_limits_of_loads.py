@@ -12,11 +12,11 @@ import pytest
 from raftchaos.clock import SystemClock
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.base import Host
-from raftchaos.faults.disk_throttle import DiskThrottle, _Place, inside, unified
+from raftchaos.faults.disk_throttle import DiskThrottle, _CgroupDisk, contains_cgroup, unified_cgroup_path
 from raftchaos.faults.file_descriptors import limit_that_leaves
 from raftchaos.faults.resources import counts, io_limits, marks, undo
-from raftchaos.faults.resources.counts import Counts, CountsFile
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from raftchaos.faults.resources.counts import ProgressWriter, StressorProgress
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 
 @pytest.mark.parametrize(
@@ -37,33 +37,33 @@ def group(folder: Path, limit: str, stat: str) -> Path:
 def test_limits_of_a_disk(tmp_path: Path) -> None:
     stat = "8:16 rbytes=1 wbytes=1 rios=1 wios=1\n8:0 rbytes=4096 wbytes=100 rios=7 wios=3 dbytes=0 dios=0\n"
     place = group(tmp_path, "8:0 rbps=max wbps=1048576 riops=max wiops=max\n", stat)
-    assert io_limits.read(place, "8:0") == {"rbps": "max", "wbps": "1048576", "riops": "max", "wiops": "max"}
-    assert io_limits.read(place, "9:0") == dict.fromkeys(io_limits.WORDS, "max")
-    assert io_limits.passed(place, "8:0", {"rbytes": 96}) == {"read_bytes": 4000, "written_bytes": 100}
-    io_limits.write(place, "8:0", {"rbps": 5, "wiops": "max"})
+    assert io_limits.read_io_limits(place, "8:0") == {"rbps": "max", "wbps": "1048576", "riops": "max", "wiops": "max"}
+    assert io_limits.read_io_limits(place, "9:0") == dict.fromkeys(io_limits.IO_LIMIT_KEYS, "max")
+    assert io_limits.io_since(place, "8:0", {"rbytes": 96}) == {"read_bytes": 4000, "written_bytes": 100}
+    io_limits.write_io_limits(place, "8:0", {"rbps": 5, "wiops": "max"})
     assert (place / "io.max").read_text() == "8:0 rbps=5 wiops=max"
 
 
 @pytest.mark.parametrize(("limit", "touched"), [(1_000, 5), (1_000_000_000, 0)])
 async def test_a_throttle_above_the_traffic_touches_nothing(limit: int, touched: int, tmp_path: Path) -> None:
-    throttle = DiskThrottle(Host(proxy=InMemoryProxy(SystemClock()), data_dir=tmp_path))
-    throttle._places["io:/a 8:0"] = _Place(group(tmp_path, "", ""), "8:0")
+    throttle = DiskThrottle(Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path))
+    throttle._resolved["io:/a 8:0"] = _CgroupDisk(group(tmp_path, "", ""), "8:0")
     throttle.undo_steps("run", "io:/a 8:0")
     parameters = throttle.decode({"name": "x", "path": "/", "writeBytesPerSecond": limit})
     await throttle.inject("run", "io:/a 8:0", parameters, 0, 0)
     (tmp_path / "io.stat").write_text("8:0 rbytes=0 wbytes=4096 rios=0 wios=5")
-    assert await throttle.lost() == {}
+    assert await throttle.ended_early() == {}
     assert await throttle.effects("run", "io:/a 8:0") == {"read_bytes": 0, "written_bytes": 4096, "touched": touched}
     assert (await throttle.revert("run", "io:/a 8:0"))["touched"] == touched
 
 
 def test_limits_of_a_group_that_is_gone_are_off(tmp_path: Path) -> None:
     step = {"group": str(tmp_path / "gone"), "device": "8:0", "before": {"rbps": "max"}, "passed": {}}
-    assert undo.restore_io(step) == {}
+    assert undo.restore_io_limits(step) == {}
     (tmp_path / "io.stat").write_text("")
     (tmp_path / "io.max").mkdir()
     with pytest.raises(RevertFailed, match="cannot be reverted"):
-        undo.restore_io({**step, "group": str(tmp_path)})
+        undo.restore_io_limits({**step, "group": str(tmp_path)})
 
 
 @pytest.mark.parametrize("code", [errno.ENODEV, errno.ENXIO])
@@ -72,47 +72,47 @@ def test_limits_of_a_disk_that_is_gone_are_off(code: int, tmp_path: Path, monkey
         raise OSError(code, os.strerror(code))
 
     place = group(tmp_path, "", "")
-    monkeypatch.setattr(io_limits, "write", write)
-    assert undo.restore_io({"group": str(place), "device": "8:0", "before": {}, "passed": {}}) == {}
+    monkeypatch.setattr(io_limits, "write_io_limits", write)
+    assert undo.restore_io_limits({"group": str(place), "device": "8:0", "before": {}, "passed": {}}) == {}
 
 
 def test_groups_of_a_process() -> None:
-    assert unified("1:cpu:/x\n0::/system.slice/a.service\n") == "/system.slice/a.service"
-    assert unified("1:cpu:/x\n") == "/"
-    assert inside("/a", "/a/b")
-    assert inside("/a", "/a")
-    assert not inside("/a", "/ab")
+    assert unified_cgroup_path("1:cpu:/x\n0::/system.slice/a.service\n") == "/system.slice/a.service"
+    assert unified_cgroup_path("1:cpu:/x\n") == "/"
+    assert contains_cgroup("/a", "/a/b")
+    assert contains_cgroup("/a", "/a")
+    assert not contains_cgroup("/a", "/ab")
 
 
 def test_counts_outlive_their_writer(tmp_path: Path) -> None:
-    assert counts.read(tmp_path) == Counts()
-    file = CountsFile(tmp_path)
-    file.write(Counts(True, "", {"cpu_ms": 123_456_789}))
-    file.write(Counts(False, "x" * 1000, {"cpu_ms": 5}))
+    assert counts.read_progress(tmp_path) == StressorProgress()
+    file = ProgressWriter(tmp_path)
+    file.write(StressorProgress(True, "", {"cpu_ms": 123_456_789}))
+    file.write(StressorProgress(False, "x" * 1000, {"cpu_ms": 5}))
     file.close()
-    found = counts.read(tmp_path)
-    assert (found.on, found.effect) == (False, {"cpu_ms": 5})
+    found = counts.read_progress(tmp_path)
+    assert (found.is_running, found.effect) == (False, {"cpu_ms": 5})
     assert (tmp_path / "counts").stat().st_size == 512
     (tmp_path / "counts").write_bytes(b"damaged")
-    assert counts.read(tmp_path) == Counts()
+    assert counts.read_progress(tmp_path) == StressorProgress()
 
 
 def test_marks_differ_by_use() -> None:
     uses = itertools.product(("peer", "other"), ("a#0", "a#1"), ("cpu", "path:/x"))
-    assert len({marks.token_of(*use) for use in uses}) == 8
-    assert marks.bearers(marks.token_of("nobody", "no", "thing")) == []
+    assert len({marks.make_token(*use) for use in uses}) == 8
+    assert marks.stressor_pids(marks.make_token("nobody", "no", "thing")) == []
 
 
 def test_what_comes_faster_than_it_is_ended_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     found = iter([[], [7], [7]])
-    monkeypatch.setattr(marks, "bearers", lambda token: next(found))
-    assert marks.end_bearers("0" * 24, -1.0) == [7]
+    monkeypatch.setattr(marks, "stressor_pids", lambda token: next(found))
+    assert marks.kill_stressor("0" * 24, -1.0) == [7]
 
 
 def test_ending_what_never_began_is_a_success(tmp_path: Path) -> None:
     step = {"token": "0" * 24, "cgroup": "", "folder": str(tmp_path / "f"), "files": [str(tmp_path / "x")]}
-    assert undo.end(step) == {}
+    assert undo.stop_stressor(step) == {}
     (tmp_path / "x").mkdir()
     (tmp_path / "x" / "y").write_text("z")
-    assert undo.end(step) == {}
+    assert undo.stop_stressor(step) == {}
     assert not (tmp_path / "x").exists()

@@ -29,7 +29,7 @@ async def test_one_look_serves_all_who_ask_before_it_begins(monkeypatch: pytest.
 
     looks = itertools.count(1)
     monkeypatch.setattr(looking, "time", SimpleNamespace(monotonic_ns=now))
-    shared = looking.SharedLook(look)
+    shared = looking.SharedScan(look)
     with ThreadPoolExecutor(MANY + 1) as pool:
         first = pool.submit(shared)
         await until(lambda: len(asked) == 2)  # it has begun

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.errors import MachineUnusable
-from raftchaos.faults.main_journal import MainJournal
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.faults.main_journal import AsyncUndoJournal
 from raftchaos.faults.undo_journal import UndoJournal
-from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until
 
 PLAN = [{"do": "proxy.revert", "socket": "/x/proxy.sock", "key": "k", "fault": 0}]
@@ -42,10 +42,10 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> Disk:
 
 
 @pytest.fixture
-async def journal(tmp_path: Path, disk: Disk) -> AsyncIterator[MainJournal]:
-    made = MainJournal(tmp_path, SteppedClock())
+async def journal(tmp_path: Path, disk: Disk) -> AsyncIterator[AsyncUndoJournal]:
+    made = AsyncUndoJournal(tmp_path, FakeClock())
     for run in ("a", "b"):
-        async with made.turn():
+        async with made.exclusive_writer():
             await made.record_open(run, "continuous", PLAN)
     yield made
     disk.go_on()
@@ -53,19 +53,19 @@ async def journal(tmp_path: Path, disk: Disk) -> AsyncIterator[MainJournal]:
 
 
 async def test_what_is_undone_while_the_disk_hangs_is_written_when_it_is_back(
-    journal: MainJournal, tmp_path: Path, disk: Disk, monkeypatch: pytest.MonkeyPatch
+    journal: AsyncUndoJournal, tmp_path: Path, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "UNDO_WRITE", 0.05)
+    monkeypatch.setattr(limits, "UNDO_WRITE_TIMEOUT", 0.05)
     disk.hang()
-    with pytest.raises(MachineUnusable, match="has not responded"):
+    with pytest.raises(HostEnvironmentError, match="has not responded"):
         await journal.mark_done("a", ({"touched": 1},))
-    monkeypatch.setattr(limits, "UNDO_WRITE", 60)
-    with pytest.raises(MachineUnusable):  # at once: who reverts many runs does not wait for each
+    monkeypatch.setattr(limits, "UNDO_WRITE_TIMEOUT", 60)
+    with pytest.raises(HostEnvironmentError):  # at once: who reverts many runs does not wait for each
         await journal.mark_done("b", ({"touched": 2},))
     other = UndoJournal(tmp_path)
     assert not other.try_lock(), "nobody writes beside what hangs"
     disk.go_on()
-    async with journal.turn():
+    async with journal.exclusive_writer():
         await journal.record_open("c", "continuous", PLAN)
     assert {run: record.effects for run, record in other.records().items() if record.done} == {
         "a": ({"touched": 1},),
@@ -77,7 +77,7 @@ async def test_what_is_undone_while_the_disk_hangs_is_written_when_it_is_back(
 
 
 async def test_an_injection_that_is_given_up_while_its_record_is_written_leaves_it_whole(
-    journal: MainJournal, tmp_path: Path, disk: Disk
+    journal: AsyncUndoJournal, tmp_path: Path, disk: Disk
 ) -> None:
     disk.hang()
 
@@ -97,7 +97,7 @@ async def test_an_injection_that_is_given_up_while_its_record_is_written_leaves_
 
 
 async def test_marks_that_come_together_are_written_together(
-    journal: MainJournal, monkeypatch: pytest.MonkeyPatch
+    journal: AsyncUndoJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writes: list[object] = []
     append = UndoJournal._append
@@ -109,21 +109,21 @@ async def test_marks_that_come_together_are_written_together(
     monkeypatch.setattr(UndoJournal, "_append", counted)
     runs = [f"many/{number}" for number in range(50)]
     for run in runs:
-        async with journal.turn():
+        async with journal.exclusive_writer():
             await journal.record_open(run, "continuous", PLAN)
     writes.clear()
     await asyncio.gather(*(journal.mark_done(run, ()) for run in runs))
-    assert set(runs) <= journal.seen.reverted.keys()
+    assert set(runs) <= journal.contents.reverted.keys()
     assert len(writes) <= 2
 
 
-async def test_what_somebody_else_has_marked_is_noticed_and_believed(journal: MainJournal, tmp_path: Path) -> None:
+async def test_what_somebody_else_has_marked_is_noticed_and_believed(journal: AsyncUndoJournal, tmp_path: Path) -> None:
     other, changes = UndoJournal(tmp_path), []
     journal.on_change = lambda: changes.append(1)
     with other.lock(5):
-        other.raise_epoch()
+        other.increment_epoch()
         other.mark_done("a", ({"touched": 7},), "reaper")
-    await until(lambda: "a" in journal.seen.reverted and bool(changes))
+    await until(lambda: "a" in journal.contents.reverted and bool(changes))
     assert journal.epoch == 1
     assert await journal.mark_done("a", ({"touched": 1},)) == ({"touched": 7},)
     other.close()

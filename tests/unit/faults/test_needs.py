@@ -13,14 +13,14 @@ from raftchaos.errors import NotFound, RevertFailed, UsageError
 from raftchaos.faults import build_fault, needs, undo_plan
 from raftchaos.faults.base import Host
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.needs import NEEDS, Need
+from raftchaos.faults.needs import REQUIREMENTS, Requirement
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.faults.executor_driver import undo_open
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import undo_open_records
 
 
 class NoReaper:
@@ -29,33 +29,33 @@ class NoReaper:
 
 
 def host(folder: Path) -> Host:
-    return Host(proxy=InMemoryProxy(SystemClock()), data_dir=folder, meter=Meter())
+    return Host(proxy=FakeDataPlane(SystemClock()), data_dir=folder, meter=Meter())
 
 
 def test_every_need_of_the_catalogue_is_explained() -> None:
-    assert {need for fault in FAULTS.values() for need in fault.needs} <= set(NEEDS)
-    assert all(need.meaning and need.how for need in NEEDS.values())
+    assert {need for fault in FAULTS.values() for need in fault.needs} <= set(REQUIREMENTS)
+    assert all(need.meaning and need.remedy for need in REQUIREMENTS.values())
 
 
 def test_every_probe_answers_in_words() -> None:
-    for name in NEEDS:
-        answer = needs.lacks(name)
+    for name in REQUIREMENTS:
+        answer = needs.check_requirement(name)
         assert answer is None or (answer and "\n" not in answer)
 
 
 def test_a_lack_is_told_with_what_to_do_about_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(NEEDS, "gold", Need("gold", "gold", "dig", lambda: "there is no gold here"))
-    assert needs.why_not(["proxy", "gold"]) == "there is no gold here (dig)"
+    monkeypatch.setitem(REQUIREMENTS, "gold", Requirement("gold", "gold", "dig", lambda: "there is no gold here"))
+    assert needs.unsupported_reason(["proxy", "gold"]) == "there is no gold here (dig)"
 
 
 async def test_what_the_machine_cannot_do_is_not_offered(tmp_path: Path) -> None:
     faults = {name: build_fault(host(tmp_path), name) for name in ("latency", "http_error")}
-    faults["latency"].why_not = lambda: "no proxy was ever built for it"  # type: ignore[method-assign]
+    faults["latency"].unsupported_reason = lambda: "no proxy was ever built for it"  # type: ignore[method-assign]
     executor = FaultExecutor(
         host(tmp_path), node="a", clock=SystemClock(), reaper=NoReaper(), proxies=tuple, faults=faults
     )
     assert executor.types == ("http_error",)
-    assert executor.unable["latency"].startswith("no proxy was ever built for it; ")
+    assert executor.unsupported["latency"].startswith("no proxy was ever built for it; ")
     with pytest.raises(NotFound, match="no proxy was ever built"):
         await executor.resolve(ResolvedStep("s", "latency", (ResolvedFault("latency", {}),), 1.0))
     executor.close()
@@ -88,8 +88,8 @@ def broken(step: dict[str, object]) -> dict[str, int]:
 
 
 def test_a_step_is_found_by_its_place_and_a_broken_one_stops_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(undo_plan._STEPS, "test.gone", f"{__name__}:gone")
-    monkeypatch.setitem(undo_plan._STEPS, "test.broken", f"{__name__}:broken")
+    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
+    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.broken", f"{__name__}:broken")
     plan = (
         {"do": "test.gone", "what": "a"},
         {"do": "test.broken", "fault": 1, "use": 1},
@@ -109,8 +109,8 @@ def gone_together(steps: list[dict[str, object]]) -> list[dict[str, int] | Rever
 
 
 def test_what_can_be_undone_together_is_and_each_record_has_its_own_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(undo_plan._STEPS, "test.gone", f"{__name__}:gone")
-    monkeypatch.setitem(undo_plan._TOGETHER, "test.many", f"{__name__}:gone_together")
+    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
+    monkeypatch.setitem(undo_plan._BATCH_HANDLERS, "test.many", f"{__name__}:gone_together")
     GONE.clear()
     many = [{"do": "test.many", "what": what} for what in ("a", "stays", "twice")]
     one = {"do": "test.gone", "what": "between"}
@@ -123,8 +123,8 @@ def test_what_can_be_undone_together_is_and_each_record_has_its_own_outcome(monk
 
 
 def test_what_fails_together_holds_up_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(undo_plan._STEPS, "test.gone", f"{__name__}:gone")
-    monkeypatch.setitem(undo_plan._TOGETHER, "test.many", f"{__name__}:broken")
+    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
+    monkeypatch.setitem(undo_plan._BATCH_HANDLERS, "test.many", f"{__name__}:broken")
     plan = ({"do": "test.gone", "what": "a"}, {"do": "test.many", "fault": 1, "use": 1})
     with UndoPass() as one_pass:
         effects, problem = one_pass.undo(UndoRecord("r", 0, "continuous", plan))
@@ -135,7 +135,7 @@ def test_what_fails_together_holds_up_nothing_else(monkeypatch: pytest.MonkeyPat
 def test_plug_ins_are_taken_back_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     names = ("plugins.revert", "resources.end", "resources.restore_io", "network.queue", "processes.resume")
     for name in names:
-        monkeypatch.setitem(undo_plan._STEPS, name, f"{__name__}:gone")
+        monkeypatch.setitem(undo_plan._STEP_HANDLERS, name, f"{__name__}:gone")
     GONE.clear()
     journal = UndoJournal(tmp_path)
     with journal.lock(1.0):
@@ -144,7 +144,7 @@ def test_plug_ins_are_taken_back_last(tmp_path: Path, monkeypatch: pytest.Monkey
         )
         for name in names:
             journal.record_open(name, "continuous", [{"do": name, "what": name}])
-        assert undo_open(journal) == {}
+        assert undo_open_records(journal) == {}
     journal.close()
     assert [*reversed(names[1:]), "last", "mixed", names[0]] == GONE
 
@@ -159,7 +159,7 @@ def slow(step: dict[str, object]) -> dict[str, int]:
 
 def test_slow_steps_of_a_run_are_taken_back_at_the_same_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """One after the other they would outlast the lease: each may take more than a second."""
-    monkeypatch.setitem(undo_plan._STEPS, "plugins.revert", f"{__name__}:slow")
+    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "plugins.revert", f"{__name__}:slow")
     plan = tuple({"do": "plugins.revert", "fault": number, "use": number} for number in range(3))
     with UndoPass() as one_pass:
         assert one_pass.undo(UndoRecord("r", 0, "continuous", plan)) == (({"touched": 1},) * 3, "")
@@ -167,7 +167,9 @@ def test_slow_steps_of_a_run_are_taken_back_at_the_same_time(monkeypatch: pytest
 
 def test_every_place_of_an_undo_step_exists() -> None:
     with UndoPass() as one_pass:
-        assert all(callable(one_pass._action(name)) for name in (*undo_plan._STEPS, *undo_plan._TOGETHER))
+        assert all(
+            callable(one_pass._handler_for(name)) for name in (*undo_plan._STEP_HANDLERS, *undo_plan._BATCH_HANDLERS)
+        )
 
 
 @pytest.mark.parametrize(

@@ -12,23 +12,23 @@ import pytest
 from raftchaos import limits
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.network import guard, names, places, queues
-from raftchaos.faults.network.names import look_up_now
+from raftchaos.faults.network.names import resolve_names_blocking
 from raftchaos.faults.network.rules import (
-    Deed,
-    Traffic,
-    Use,
-    classifying,
-    comment_of,
-    described,
-    dropping,
-    effect_of,
-    hosts_text,
-    merged,
-    name_of,
-    rejecting,
-    rules_text,
-    table_of,
-    to_renew,
+    PacketAction,
+    PacketMatch,
+    RuleSpec,
+    classifying_statements,
+    drop_action,
+    effect_from_counters,
+    format_comment,
+    injection_name,
+    merge_port_ranges,
+    needs_renewal,
+    parse_comment,
+    reject_action,
+    render_host_sets,
+    render_rules,
+    table_name,
 )
 
 EPHEMERAL = (32_768, 60_999)
@@ -36,19 +36,19 @@ CLUSTER = [(ipaddress.ip_address("192.0.2.7"), 7480), (ipaddress.ip_address("200
 ONE = (ipaddress.ip_network("198.51.100.7"),)
 
 
-def text_of(traffic: Traffic, deed: Deed | None = None) -> str:
+def text_of(traffic: PacketMatch, deed: PacketAction | None = None) -> str:
     """A use `u` in the table `t`: a partition if nothing else is said."""
-    return rules_text(Use("t", "u", "partition r#0", traffic, deed or dropping(100)), 2.9876)
+    return render_rules(RuleSpec("t", "u", "partition r#0", traffic, deed or drop_action(100)), 2.9876)
 
 
-def rules_of(traffic: Traffic, chain: str) -> list[str]:
+def rules_of(traffic: PacketMatch, chain: str) -> list[str]:
     """The rules of one chain of a partition of that traffic."""
     words = f"add rule inet t u.{chain} "
     return [line.removeprefix(words) for line in text_of(traffic).splitlines() if line.startswith(words)]
 
 
 def test_rules_live_as_long_as_the_lease() -> None:
-    lines = text_of(Traffic(ports=((80, 80),))).splitlines()
+    lines = text_of(PacketMatch(ports=((80, 80),))).splitlines()
     assert "add element inet t u.live { ipv4 timeout 2987ms, ipv6 timeout 2987ms }" in lines
     hooked = [line.split()[4] for line in lines if " hook " in line]
     rules = [line for line in lines if line.startswith("add rule") and line.split()[4] in hooked]
@@ -57,20 +57,20 @@ def test_rules_live_as_long_as_the_lease() -> None:
 
 
 def test_what_is_there_already_is_filled_anew() -> None:
-    lines = text_of(Traffic(hosts=(*ONE, *ONE))).splitlines()
+    lines = text_of(PacketMatch(hosts=(*ONE, *ONE))).splitlines()
     for line in (line for line in lines if line.startswith(("add set", "add chain"))):
         assert " ".join(["flush", *line.split()[1:5]]) == lines[lines.index(line) + 1]
 
 
 def test_the_kernel_is_told_of_all_later_ends_in_the_same_second() -> None:
     ends = [number / 2 for number in range(200, 220)]
-    told = {first: next(end for end in ends if to_renew(first, end)) for first in (100.1, 100.6, 100.9)}
+    told = {first: next(end for end in ends if needs_renewal(first, end)) for first in (100.1, 100.6, 100.9)}
     assert set(told.values()) == {101.0}
-    assert not to_renew(101.0, 101.5)
+    assert not needs_renewal(101.0, 101.5)
 
 
 def test_ports_of_the_other_end_and_of_this_node() -> None:
-    called = Traffic(ports=((80, 80), (90, 99), (95, 120)))
+    called = PacketMatch(ports=((80, 80), (90, 99), (95, 120)))
     assert rules_of(called, "output") == [
         'meta nfproto @u.live oifname != "lo" meta l4proto @with_ports th dport @u.ports counter name u.outgoing '
         "meta mark set 1918985844 notrack goto away"
@@ -79,7 +79,7 @@ def test_ports_of_the_other_end_and_of_this_node() -> None:
         'meta nfproto @u.live iifname != "lo" meta l4proto @with_ports th sport @u.ports counter name u.incoming drop'
     ]
     assert "add element inet t u.ports { 80, 90-120 }" in text_of(called)
-    served = Traffic(local_ports=((80, 80),), protocol="tcp", interface="eth0")
+    served = PacketMatch(local_ports=((80, 80),), protocol="tcp", interface="eth0")
     assert rules_of(served, "output") == [
         'meta nfproto @u.live oifname "eth0" meta l4proto tcp th sport 80 counter name u.outgoing '
         "meta mark set 1918985844 notrack goto away"
@@ -91,13 +91,13 @@ def test_ports_of_the_other_end_and_of_this_node() -> None:
 
 def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
     networks = (ipaddress.ip_network("10.0.0.0/8"), ipaddress.ip_network("fd00::/8"))
-    traffic = Traffic(hosts=networks, protocol="icmp")
+    traffic = PacketMatch(hosts=networks, protocol="icmp")
     assert rules_of(traffic, "input") == [
         "meta nfproto @u.live meta l4proto @icmp ip saddr @u.hosts4 counter name u.incoming drop",
         "meta nfproto @u.live meta l4proto @icmp ip6 saddr @u.hosts6 counter name u.incoming drop",
     ]
     assert "add element inet t u.hosts4 { 10.0.0.0/8 }" in text_of(traffic).splitlines()
-    assert hosts_text("t", "u", networks[:1]).splitlines() == [
+    assert render_host_sets("t", "u", networks[:1]).splitlines() == [
         "add table inet t",
         "add set inet t u.hosts4 { type ipv4_addr; flags interval; auto-merge; }",
         "flush set inet t u.hosts4",
@@ -108,19 +108,19 @@ def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
 
 
 def test_one_address_needs_no_set_unless_its_name_may_lead_elsewhere() -> None:
-    (rule,) = rules_of(Traffic(hosts=ONE), "input")
+    (rule,) = rules_of(PacketMatch(hosts=ONE), "input")
     assert rule == "meta nfproto @u.live ip saddr 198.51.100.7 counter name u.incoming drop"
-    assert len(rules_of(Traffic(hosts=ONE, named=True), "input")) == 2
+    assert len(rules_of(PacketMatch(hosts=ONE, has_host_names=True), "input")) == 2
 
 
 def test_one_way_has_no_chains_for_the_other() -> None:
-    text = text_of(Traffic(ports=((1, 1),), incoming=False))
+    text = text_of(PacketMatch(ports=((1, 1),), incoming=False))
     assert "hook output" in text
     assert "hook input" not in text
 
 
 def test_what_this_node_sends_vanishes_without_an_error() -> None:
-    lines = text_of(Traffic(ports=((1, 1),)), dropping(12.5)).splitlines()
+    lines = text_of(PacketMatch(ports=((1, 1),)), drop_action(12.5)).splitlines()
     assert "add chain inet t u.output { type route hook output priority -300; policy accept; }" in lines
     lost = "numgen random mod 1000000 < 125000 counter name u.outgoing"
     assert f"add rule inet t u.do_outgoing {lost} drop" in lines, "forwarded"
@@ -129,49 +129,49 @@ def test_what_this_node_sends_vanishes_without_an_error() -> None:
 
 
 def test_resets_are_not_answered() -> None:
-    assert rejecting("tcpReset").outgoing == (
+    assert reject_action("tcpReset").outgoing == (
         "meta l4proto tcp tcp flags & rst == 0 counter name outgoing reject with tcp reset",
     )
-    assert rejecting("closed", 50).incoming[1] == (
+    assert reject_action("closed", 50).incoming[1] == (
         "meta l4proto udp numgen random mod 1000000 < 500000 counter name incoming "
         "reject with icmpx type port-unreachable"
     )
 
 
 def test_names_of_two_peers_or_two_uses_differ() -> None:
-    names = {name_of("partition", key, target) for key in "cd" for target in "ef"}
+    names = {injection_name("partition", key, target) for key in "cd" for target in "ef"}
     assert len(names) == 4
-    assert table_of("a") != table_of("b")
-    assert table_of("a").startswith("raftchaos_")
+    assert table_name("a") != table_name("b")
+    assert table_name("a").startswith("raftchaos_")
 
 
 def test_a_comment_is_one_quoted_string() -> None:
-    comment = comment_of('task/1/"a step" ä' + "ü" * 200, "partition")
+    comment = format_comment('task/1/"a step" ä' + "ü" * 200, "partition")
     assert '"' not in comment
     assert len(comment.encode()) <= 120
 
 
 def test_a_comment_tells_fault_and_key() -> None:
-    assert described(comment_of("task/1/0/here/1#0", "partition")) == ("partition", "task/1/0/here/1#0")
-    assert described("") == ("", "")
+    assert parse_comment(format_comment("task/1/0/here/1#0", "partition")) == ("partition", "task/1/0/here/1#0")
+    assert parse_comment("") == ("", "")
 
 
 def test_counters_are_the_effect() -> None:
     found = {"incoming": (2, 120), "outgoing": (3, 180), "passed": (7, 1), "dropped": (0, 0)}
-    assert effect_of(found) == {"touched": 5, "packets_in": 2, "packets_out": 3, "bytes": 300, "passed": 7}
-    assert effect_of({}) == {"touched": 0}
+    assert effect_from_counters(found) == {"touched": 5, "packets_in": 2, "packets_out": 3, "bytes": 300, "passed": 7}
+    assert effect_from_counters({}) == {"touched": 0}
 
 
 def test_ports_are_put_together() -> None:
-    assert merged(((5, 9), (1, 3), (4, 4), (8, 12), (20, 20))) == ((1, 12), (20, 20))
+    assert merge_port_ranges(((5, 9), (1, 3), (4, 4), (8, 12), (20, 20))) == ((1, 12), (20, 20))
 
 
 # ---- queues
 
 
 def test_classes_lead_to_the_one_of_both_parts() -> None:
-    assert queues.classes_of("9abc:", queues.LIMIT) == [("9abc:20", "9abc:30"), ("", "9abc:10")]
-    assert classifying(queues.classes_of("9abc:", queues.DELAY)) == (
+    assert queues.class_transitions("9abc:", queues.LIMIT) == [("9abc:20", "9abc:30"), ("", "9abc:10")]
+    assert classifying_statements(queues.class_transitions("9abc:", queues.DELAY)) == (
         "counter name outgoing",
         "meta priority 9abc:10 meta priority set 9abc:30 accept",
         "meta priority set 9abc:20 accept",
@@ -190,61 +190,63 @@ def test_two_peers_have_two_handles() -> None:
 @pytest.mark.parametrize(
     "traffic",
     [
-        Traffic(hosts=(ipaddress.ip_network("192.0.2.0/24"),)),
-        Traffic(hosts=(ipaddress.ip_network("2001:db8::/32"),), protocol="tcp"),
-        Traffic(ports=((7000, 8000),)),
-        Traffic(local_ports=((7481, 7481),)),
-        Traffic(hosts=(ipaddress.ip_network("0.0.0.0/0"),), ports=((7480, 7480),)),
-        Traffic(hosts=(ipaddress.ip_network("192.0.2.7"),), ports=(EPHEMERAL,)),
-        Traffic(interface="eth0", ports=((7480, 7480),)),
+        PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),)),
+        PacketMatch(hosts=(ipaddress.ip_network("2001:db8::/32"),), protocol="tcp"),
+        PacketMatch(ports=((7000, 8000),)),
+        PacketMatch(local_ports=((7481, 7481),)),
+        PacketMatch(hosts=(ipaddress.ip_network("0.0.0.0/0"),), ports=((7480, 7480),)),
+        PacketMatch(hosts=(ipaddress.ip_network("192.0.2.7"),), ports=(EPHEMERAL,)),
+        PacketMatch(interface="eth0", ports=((7480, 7480),)),
     ],
 )
-def test_the_own_cluster_is_not_touched(traffic: Traffic) -> None:
+def test_the_own_cluster_is_not_touched(traffic: PacketMatch) -> None:
     with pytest.raises(Refused, match="cut this peer off from its own cluster") as refused:
-        guard.check(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
+        guard.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
     assert "disarm: [selfHarm]" in refused.value.hint
-    guard.check(traffic, own=False, cluster=CLUSTER, ephemeral=EPHEMERAL)
+    guard.check_packet_match(traffic, own=False, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 
 @pytest.mark.parametrize(
     "traffic",
     [
-        Traffic(hosts=ONE),
-        Traffic(hosts=(ipaddress.ip_network("192.0.2.0/24"),), ports=((5432, 5432),)),
-        Traffic(hosts=(ipaddress.ip_network("192.0.2.0/24"),), protocol="udp"),
-        Traffic(ports=((80, 80), (50_051, 50_051))),
-        Traffic(local_ports=((8080, 8080),)),
-        Traffic(interface="lo", ports=((7480, 7480),)),
-        Traffic(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((5432, 5432),)),
+        PacketMatch(hosts=ONE),
+        PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),), ports=((5432, 5432),)),
+        PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),), protocol="udp"),
+        PacketMatch(ports=((80, 80), (50_051, 50_051))),
+        PacketMatch(local_ports=((8080, 8080),)),
+        PacketMatch(interface="lo", ports=((7480, 7480),)),
+        PacketMatch(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((5432, 5432),)),
     ],
 )
-def test_other_traffic_may_be_touched(traffic: Traffic) -> None:
-    guard.check(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
+def test_other_traffic_may_be_touched(traffic: PacketMatch) -> None:
+    guard.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 
 @pytest.mark.parametrize(
     "traffic",
-    [Traffic(), Traffic(interface="eth0", protocol="udp"), Traffic(hosts=(ipaddress.ip_network("::/0"),))],
+    [PacketMatch(), PacketMatch(interface="eth0", protocol="udp"), PacketMatch(hosts=(ipaddress.ip_network("::/0"),))],
 )
 @pytest.mark.parametrize("own", [True, False])
-def test_everything_is_touched_by_nobody(traffic: Traffic, own: bool) -> None:
+def test_everything_is_touched_by_nobody(traffic: PacketMatch, own: bool) -> None:
     with pytest.raises(Refused, match="neither a host nor a port"):
-        guard.check(traffic, own=own, cluster=[], ephemeral=EPHEMERAL)
+        guard.check_packet_match(traffic, own=own, cluster=[], ephemeral=EPHEMERAL)
 
 
 @pytest.mark.parametrize("text", ["127.0.0.0/8", "127.0.0.53", "::1"])
 def test_loopback_is_not_cut_off(text: str) -> None:
     with pytest.raises(Refused, match="loopback"):
-        guard.check(Traffic(hosts=(ipaddress.ip_network(text),)), own=True, cluster=[], ephemeral=EPHEMERAL)
+        guard.check_packet_match(
+            PacketMatch(hosts=(ipaddress.ip_network(text),)), own=True, cluster=[], ephemeral=EPHEMERAL
+        )
 
 
 def test_the_ports_of_the_cluster_on_loopback_count() -> None:
-    known, named = guard.split_cluster(["192.0.2.7:7480", "[2001:db8::7]:7481", "node-2.test:7482"])
+    known, named = guard.split_cluster_addresses(["192.0.2.7:7480", "[2001:db8::7]:7481", "node-2.test:7482"])
     assert named == [("node-2.test", 7482)]
     assert (ipaddress.ip_address("2001:db8::7"), 7481) in known
-    here = Traffic(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((7482, 7482),))
+    here = PacketMatch(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((7482, 7482),))
     with pytest.raises(Refused, match="own cluster"):
-        guard.check(here, own=True, cluster=known, ephemeral=EPHEMERAL)
+        guard.check_packet_match(here, own=True, cluster=known, ephemeral=EPHEMERAL)
 
 
 # ---- names
@@ -254,20 +256,20 @@ def test_a_name_that_no_resolver_answers_for_is_unknown_in_time(monkeypatch: pyt
     """A run that waited for the resolver could not be cancelled meanwhile."""
     answered, asked = threading.Event(), []
     monkeypatch.setattr(socket, "getaddrinfo", lambda *name, **_: asked.append(name) or (answered.wait(30) and []))
-    monkeypatch.setattr(limits, "HOST_LOOK_UP_WAIT", 0.05)
+    monkeypatch.setattr(limits, "HOST_LOOKUP_TIMEOUT", 0.05)
     try:
         with pytest.raises(NotFound, match=r"db\.test cannot be looked up: no response in time"):
-            look_up_now(["db.test"] * 60)
+            resolve_names_blocking(["db.test"] * 60)
     finally:
         answered.set()
-    names._LOOKING.submit(int).result()
-    assert len(asked) <= limits.LOOKS, "the next caller does not wait for the rest"
+    names._RESOLVER_POOL.submit(int).result()
+    assert len(asked) <= limits.MAX_TARGET_LOOKUPS, "the next caller does not wait for the rest"
 
 
 def test_a_name_without_a_namespace_is_found_out_before_anything_is_done(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(places, "NAMED", str(tmp_path))
+    monkeypatch.setattr(places, "NAMED_NAMESPACES_DIR", str(tmp_path))
     (tmp_path / "stale").touch()  # `ip netns add` of another mount namespace leaves this to be seen
-    with pytest.raises(places.PlaceGone, match="stale is an empty file"):
-        places.named("stale")
+    with pytest.raises(places.NamespaceGoneError, match="stale is an empty file"):
+        places.named_namespace("stale")

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.faults.kubernetes.change import Change
-from raftchaos.faults.kubernetes.records import NO_IMAGE, step_of
+from raftchaos.faults.kubernetes.change import ResourceChange
+from raftchaos.faults.kubernetes.records import INVALID_IMAGE, parse_undo_step
 
 SCALE = "/apis/apps/v1/namespaces/shop/deployments/web/scale"
 POD = "/api/v1/namespaces/shop/pods/web-1"
@@ -16,13 +16,13 @@ IMAGE = "/spec/containers/0/image"
 
 
 def note(path: str, before: Any, after: Any) -> dict[str, Any]:
-    change = Change(path, "web", "uid-1", before, after)
+    change = ResourceChange(path, "web", "uid-1", before, after)
     return {"data": {"step": json.dumps({"path": path, "name": "web", "patch": change.patch(after, before)})}}
 
 
 def moved(pointer: str) -> dict[str, Any]:
     """A note that takes something away from a pod."""
-    patch = [{"op": "test", "path": IMAGE, "value": NO_IMAGE}, {"op": "move", "from": pointer, "path": IMAGE}]
+    patch = [{"op": "test", "path": IMAGE, "value": INVALID_IMAGE}, {"op": "move", "from": pointer, "path": IMAGE}]
     return {"data": {"step": json.dumps({"path": POD, "name": "web", "patch": patch})}}
 
 
@@ -31,12 +31,12 @@ def moved(pointer: str) -> dict[str, Any]:
     [
         (SCALE, {"/spec/replicas": 3}, {"/spec/replicas": None}),
         ("/api/v1/nodes/worker-1.example", {"/spec/unschedulable": None}, {"/spec/unschedulable": True}),
-        (POD, {IMAGE: "shop:1"}, {IMAGE: NO_IMAGE}),
+        (POD, {IMAGE: "shop:1"}, {IMAGE: INVALID_IMAGE}),
     ],
 )
 def test_the_change_of_a_fault_is_changed_back(path: str, before: Any, after: Any) -> None:
     record = note(path, before, after)
-    assert step_of(record) == json.loads(record["data"]["step"])
+    assert parse_undo_step(record) == json.loads(record["data"]["step"])
 
 
 @pytest.mark.parametrize(
@@ -54,4 +54,4 @@ def test_the_change_of_a_fault_is_changed_back(path: str, before: Any, after: An
 )
 def test_a_note_that_says_anything_else_is_refused(record: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="delete this ConfigMap"):
-        step_of(record)
+        parse_undo_step(record)

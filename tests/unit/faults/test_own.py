@@ -12,35 +12,40 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.caller_proxies import WantedFault
+from raftchaos.core.caller_proxies import RequestedFault
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, Halted, ProxyUnavailable, RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.caller_faults import OwnFaults
+from raftchaos.faults.caller_faults import UnmanagedFaults
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import start_of
-from tests.support.fakes.fake_clock import SteppedClock
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.faults.executor_driver import NoSocket, Reaper
+from raftchaos.faults.watching import process_start_time
+from tests.support.fakes.fake_clock import FakeClock
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import PlaceholderSocket, SettableReaper
 
-SLOW = (WantedFault("latency", {"latencyMs": 100}),)
-STUCK = (WantedFault("blackhole", {}),)
+SLOW = (RequestedFault("latency", {"latencyMs": 100}),)
+STUCK = (RequestedFault("blackhole", {}),)
 
 
 class Bench:
     def __init__(self, data_dir: Path) -> None:
-        self.clock = SteppedClock()
+        self.clock = FakeClock()
         self.journal = UndoJournal(data_dir)
-        self.proxy = InMemoryProxy(self.clock)
+        self.proxy = FakeDataPlane(self.clock)
         self.halted = False
         host = Host(proxy=self.proxy, data_dir=data_dir)
         faults = {name: build_fault(host, name) for name in ("latency", "blackhole", "connection_refused")}
         self.executor = FaultExecutor(
-            host, node="a", clock=self.clock, reaper=Reaper(lease_end=0.0), proxies=lambda: ["web"], faults=faults
+            host,
+            node="a",
+            clock=self.clock,
+            reaper=SettableReaper(lease_end=0.0),
+            proxies=lambda: ["web"],
+            faults=faults,
         )
-        self.own = OwnFaults(self.executor, self.proxy, self.clock, incarnation=7, check=self.check)
+        self.own = UnmanagedFaults(self.executor, self.proxy, self.clock, incarnation=7, check=self.check)
 
     def check(self) -> None:
         if self.halted:
@@ -59,7 +64,7 @@ class Bench:
 @pytest.fixture
 async def bench(tmp_path: Path) -> AsyncIterator[Bench]:
     made = Bench(tmp_path)
-    await made.proxy.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), NoSocket())
+    await made.proxy.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), PlaceholderSocket())
     running = asyncio.create_task(made.own.run())
     yield made
     assert not running.done()
@@ -74,39 +79,39 @@ async def test_without_a_lease_of_the_node_it_is_on_and_stands_in_the_journal_fo
     assert key == "toxiproxy:a%20name%2Fwith%20%23%20and%20%40/7/1"
     assert bench.proxy.faults == {f"{key}#0@web": ("latency", "web")}
     record = bench.journal.records()[key]
-    assert (record.done, record.holder) == (False, f"{os.getpid()} {start_of(os.getpid())}")
-    assert bench.own.active() == {key}
-    assert bench.own.uses_target("proxy:web")
+    assert (record.done, record.holder) == (False, f"{os.getpid()} {process_start_time(os.getpid())}")
+    assert bench.own.active_keys() == {key}
+    assert bench.own.affects_target("proxy:web")
     seen = await bench.executor.inventory()
     assert [(one.run, one.fault, one.target, one.mark, one.origin) for one in seen] == [
         (key, "latency", "proxy:web", "", "toxiproxy")
     ]
     await bench.own.revert(key)
     await bench.own.revert(key)
-    assert (bench.proxy.faults, bench.own.active()) == ({}, set())
+    assert (bench.proxy.faults, bench.own.active_keys()) == ({}, set())
     assert bench.journal.records()[key].done
-    assert not bench.own.uses_target("proxy:web")
+    assert not bench.own.affects_target("proxy:web")
 
 
 async def test_it_stays_as_long_as_main_looks_after_it(bench: Bench) -> None:
     key = await bench.put()
     for _ in range(10):
-        bench.clock.now += 0.8 * limits.MAIN_LEASE
+        bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
         bench.own.wake()
         await asyncio.sleep(0.01)
-    assert bench.own.active() == {key}
+    assert bench.own.active_keys() == {key}
     assert len(bench.proxy.faults) == 1
 
 
 async def test_a_main_that_stood_still_for_too_long_finds_it_over(bench: Bench) -> None:
     key = await bench.put()
     await asyncio.sleep(0.01)  # main has taken its first look; the next is not due yet
-    bench.clock.now += limits.MAIN_LEASE + 0.1
+    bench.clock.now += limits.TOXIPROXY_LEASE + 0.1
     assert bench.proxy.faults == {}, "the proxy process ends it by itself"
     with pytest.raises(RaftchaosError):
         await bench.put("another")
     await bench.until(lambda: bench.journal.records()[key].done)
-    assert bench.own.active() == set()
+    assert bench.own.active_keys() == set()
     assert await bench.put("another")
 
 
@@ -125,7 +130,7 @@ async def test_a_halt_takes_it_off_and_refuses_what_is_new(bench: Bench) -> None
 async def test_it_goes_off_with_the_lease_of_the_node_and_may_be_set_without_one(bench: Bench) -> None:
     key = await bench.put()
     bench.own.on_lapsed(1)
-    assert bench.own.active() == set()
+    assert bench.own.active_keys() == set()
     await bench.until(lambda: not bench.proxy.faults)
     assert bench.journal.records()[key].done
     await bench.put()
@@ -137,14 +142,14 @@ async def test_what_is_reverted_by_hand_is_not_on_any_more(bench: Bench) -> None
     with bench.journal.lock(5):
         bench.journal.mark_done(key, (), "command")
     await bench.until(lambda: not bench.proxy.faults)
-    assert bench.own.active() == set()
+    assert bench.own.active_keys() == set()
 
 
 async def test_another_takes_its_place_under_its_record(bench: Bench) -> None:
     key = await bench.put()
     with bench.journal.lock(5):  # nothing is written: what is altered is reverted as before
-        await bench.own.replace(key, STUCK)
-    assert bench.own.active() == {key}
+        await bench.own.replace_all(key, STUCK)
+    assert bench.own.active_keys() == {key}
     assert bench.proxy.faults == {f"{key}#0@web": ("blackhole", "web")}
     assert [(one.fault, one.mark) for one in await bench.executor.inventory()] == [("blackhole", "")]
     await bench.own.revert(key)
@@ -163,8 +168,8 @@ async def test_what_is_not_altered_is_as_it_was_or_over(
 
     monkeypatch.setattr(bench.proxy, "inject", fail)
     with pytest.raises(type(error)):
-        await bench.own.replace(key, STUCK)
-    assert bench.own.active() == ({key} if stands else set())
+        await bench.own.replace_all(key, STUCK)
+    assert bench.own.active_keys() == ({key} if stands else set())
     assert list(bench.proxy.faults.values()) == [("latency", "web")] * stands
     assert len(bench.journal.open_records()) == stands
 
@@ -183,17 +188,17 @@ async def test_what_is_over_while_it_is_altered_does_not_come_back(
 
     monkeypatch.setattr(bench.proxy, "inject", late)
     with pytest.raises(Halted) if halted else contextlib.nullcontext():
-        await bench.own.replace(key, STUCK)
+        await bench.own.replace_all(key, STUCK)
     assert bench.proxy.faults == {}
     bench.halted = False
     with pytest.raises(Refused, match="reverted meanwhile"):
-        await bench.own.replace(key, STUCK)
+        await bench.own.replace_all(key, STUCK)
 
 
 async def test_what_cannot_be_put_on_leaves_nothing(bench: Bench) -> None:
     with pytest.raises(RaftchaosError):
         await bench.own.inject("elsewhere", "nowhere", SLOW)
-    assert bench.own.active() == set()
+    assert bench.own.active_keys() == set()
     assert bench.journal.open_records() == []
 
 
@@ -206,8 +211,8 @@ async def test_what_cannot_be_taken_back_is_tried_again(bench: Bench, monkeypatc
 
     monkeypatch.setattr(bench.proxy, "revert", fail)
     await bench.own.revert(key)
-    assert bench.own.active() == set()
-    assert bench.own.uses_target("proxy:web")
+    assert bench.own.active_keys() == set()
+    assert bench.own.affects_target("proxy:web")
     assert not bench.journal.records()[key].done
     monkeypatch.setattr(bench.proxy, "revert", revert)
     await bench.until(lambda: bench.journal.records()[key].done)
@@ -246,7 +251,7 @@ async def test_what_is_being_taken_back_is_not_taken_back_twice(bench: Bench, mo
     assert slow.asked == [f"{key}#0@web"]
     assert bench.journal.records()[key].done
     await look(bench)
-    assert not bench.executor.uses(key)
+    assert not bench.executor.injections(key)
 
 
 async def test_a_revert_that_takes_its_time_holds_up_no_renewal_and_no_halt(
@@ -258,9 +263,9 @@ async def test_a_revert_that_takes_its_time_holds_up_no_renewal_and_no_halt(
         slow.let.set()
         ending = asyncio.create_task(bench.own.revert(first))
         for _ in range(3):
-            bench.clock.now += 0.8 * limits.MAIN_LEASE
+            bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
             await look(bench)
-        assert bench.own.active() == {second}
+        assert bench.own.active_keys() == {second}
         assert len(bench.proxy.faults) == 1
         bench.halted = True
         await look(bench)
@@ -283,11 +288,11 @@ async def test_a_record_whose_disk_failed_is_reverted(bench: Bench, monkeypatch:
         with pytest.raises(RaftchaosError, match="Input/output error"):
             await bench.put()
     assert bench.journal.open_records() == []
-    assert not bench.own.uses_target("proxy:web")
+    assert not bench.own.affects_target("proxy:web")
 
 
 async def test_a_label_is_cut_so_that_all_keys_fit_into_a_message(bench: Bench) -> None:
-    assert len(await bench.put("\N{GRINNING FACE}" * limits.TOXIC_NAME)) < 600
+    assert len(await bench.put("\N{GRINNING FACE}" * limits.MAX_TOXIC_NAME_LENGTH)) < 600
 
 
 async def test_what_a_new_proxy_does_not_get_is_over_with_all_that_would_follow(
@@ -295,7 +300,7 @@ async def test_what_a_new_proxy_does_not_get_is_over_with_all_that_would_follow(
 ) -> None:
     keys = [await bench.put(), await bench.put(), await bench.put()]
     await bench.proxy.remove_proxy("web")
-    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), NoSocket())
+    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), PlaceholderSocket())
     inject = bench.proxy.inject
 
     async def fail(wanted: FaultSpec) -> None:
@@ -305,8 +310,8 @@ async def test_what_a_new_proxy_does_not_get_is_over_with_all_that_would_follow(
 
     monkeypatch.setattr(bench.proxy, "inject", fail)
     with pytest.raises(ProxyUnavailable):
-        await bench.own.again("web")
-    assert bench.own.active() == {keys[0]}
+        await bench.own.reinject("web")
+    assert bench.own.active_keys() == {keys[0]}
     assert list(bench.proxy.faults) == [f"{keys[0]}#0@web"]
 
 
@@ -314,8 +319,8 @@ async def test_a_new_proxy_of_the_same_name_gets_it_again(bench: Bench) -> None:
     key = await bench.put()
     await bench.proxy.remove_proxy("web")
     assert bench.proxy.faults == {}
-    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), NoSocket())
-    await bench.own.again("web")
+    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), PlaceholderSocket())
+    await bench.own.reinject("web")
     assert list(bench.proxy.faults) == [f"{key}#0@web"]
 
 
@@ -324,14 +329,14 @@ async def test_a_new_proxy_gets_it_again_once_the_proxy_process_is_there(
 ) -> None:
     key = await bench.put()
     await bench.proxy.remove_proxy("web")
-    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), NoSocket())
+    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), PlaceholderSocket())
     with monkeypatch.context() as patch:
-        patch.setattr(InMemoryProxy, "ready", False)
-        again = asyncio.create_task(bench.own.again("web"))
+        patch.setattr(FakeDataPlane, "ready", False)
+        again = asyncio.create_task(bench.own.reinject("web"))
         await look(bench)
         assert not again.done()
     await again
-    assert bench.own.active() == {key}
+    assert bench.own.active_keys() == {key}
     assert list(bench.proxy.faults) == [f"{key}#0@web"]
 
 
@@ -340,7 +345,7 @@ async def test_what_is_over_while_a_new_proxy_gets_it_does_not_stay_on(
 ) -> None:
     key = await bench.put()
     await bench.proxy.remove_proxy("web")
-    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), NoSocket())
+    await bench.proxy.add_proxy(ProxySpec("web", "127.0.0.1:3", "127.0.0.1:2"), PlaceholderSocket())
     inject, let = bench.proxy.inject, asyncio.Event()
 
     async def slowly(*call: Any) -> None:
@@ -348,11 +353,11 @@ async def test_what_is_over_while_a_new_proxy_gets_it_does_not_stay_on(
         await inject(*call)
 
     monkeypatch.setattr(bench.proxy, "inject", slowly)
-    again = asyncio.create_task(bench.own.again("web"))
+    again = asyncio.create_task(bench.own.reinject("web"))
     await look(bench)
     with bench.journal.lock(5):
         bench.journal.mark_done(key, (), "command")
-    await bench.until(lambda: not bench.own.uses_target("proxy:web"))
+    await bench.until(lambda: not bench.own.affects_target("proxy:web"))
     let.set()
     await again
     assert bench.proxy.faults == {}

@@ -14,7 +14,7 @@ from raftchaos.faults import cpu_load, disk_fill
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.resources import host_memory, host_room, own_groups
 from raftchaos.model.safety import SELF_HARM
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 MEBI = 1024 * 1024
 PID = 7
@@ -27,7 +27,7 @@ def found(place: Path, root: str, path: str, here: str, kind: str = "cgroup2", m
     (place / here / "cgroup.procs").write_text(f"1\n{PID}\n")
     mounts = f"30 1 0:9 / / rw - ext4 /dev/a rw\n31 30 0:10 {root} {place} rw - {kind} cgroup rw,memory\n{more}"
     names = (V1 if kind == "cgroup" else V2).format(path)
-    return [str(folder.relative_to(place)) for folder in own_groups._found("memory", names, mounts, PID)]
+    return [str(folder.relative_to(place)) for folder in own_groups._find_ancestry("memory", names, mounts, PID)]
 
 
 @pytest.mark.parametrize("kind", ["cgroup", "cgroup2"])
@@ -70,21 +70,21 @@ def test_the_nearest_limit_of_memory(files: dict[str, int], tmp_path: Path, monk
     (own / "memory.max").write_text("max\n")
     (own / "memory.current").write_text("5\n")
     (tmp_path / "memory.stat").write_text(f"anon 5\ninactive_file {50 * MEBI}\n")
-    monkeypatch.setattr(own_groups, "above", lambda controller: (own, tmp_path))
-    assert host_memory.total() == 500 * MEBI
-    assert host_memory.available() == 350 * MEBI
+    monkeypatch.setattr(own_groups, "cgroup_ancestry", lambda controller: (own, tmp_path))
+    assert host_memory.total_memory() == 500 * MEBI
+    assert host_memory.available_memory() == 350 * MEBI
     (own / "memory.stat").write_text(f"hierarchical_memory_limit {400 * MEBI}\n")  # of a group that we do not see
-    assert host_memory.total() == 400 * MEBI
+    assert host_memory.total_memory() == 400 * MEBI
 
 
 def test_processes_and_cpu_time_have_limits_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "pids.max").write_text("100")
     (tmp_path / "pids.current").write_text("30")
     (tmp_path / "cpu.max").write_text("50000 100000")
-    monkeypatch.setattr(own_groups, "above", lambda controller: (tmp_path,))
-    assert host_room.processes() == 70
-    assert host_room.cpus() == (0.4, True)
-    fault = cpu_load.make(Host(InMemoryProxy(SystemClock()), tmp_path))
+    monkeypatch.setattr(own_groups, "cgroup_ancestry", lambda controller: (tmp_path,))
+    assert host_room.process_headroom() == 70
+    assert host_room.cpu_headroom() == (0.4, True)
+    fault = cpu_load.make(Host(FakeDataPlane(SystemClock()), tmp_path))
     assert fault.resolve(fault.decode({}), NodeContext("here", ())) == ("cpu",)
     (tmp_path / "pids.current").write_text("35")
     with pytest.raises(Refused, match="65 more processes"):
@@ -92,7 +92,7 @@ def test_processes_and_cpu_time_have_limits_too(tmp_path: Path, monkeypatch: pyt
 
 
 def test_the_disk_of_the_peer_is_not_filled_unless_that_is_meant(tmp_path: Path) -> None:
-    fault = disk_fill.make(Host(InMemoryProxy(SystemClock()), tmp_path))
+    fault = disk_fill.make(Host(FakeDataPlane(SystemClock()), tmp_path))
     with pytest.raises(Refused, match=r"which holds .*this peer's data"):
         fault.resolve(fault.decode({"path": str(tmp_path)}), NodeContext("here", ()))
     assert fault.resolve(fault.decode({"path": str(tmp_path)}), NodeContext("here", (), (SELF_HARM,))) == (
@@ -108,6 +108,6 @@ def test_a_path_that_may_not_be_looked_at_is_refused(tmp_path: Path, monkeypatch
 
     monkeypatch.setattr(os, "readlink", hidden)
     (tmp_path / "link").symlink_to("/")
-    fault = disk_fill.make(Host(InMemoryProxy(SystemClock()), tmp_path))
+    fault = disk_fill.make(Host(FakeDataPlane(SystemClock()), tmp_path))
     with pytest.raises(Refused, match="cannot be inspected: Permission denied"):
         fault.resolve(fault.decode({"path": str(tmp_path / "link")}), NodeContext("here", ()))

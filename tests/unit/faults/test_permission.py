@@ -16,24 +16,24 @@ from msgspec.structs import replace
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults import build_fault, targets, touched
-from raftchaos.faults.base import CHECK, Host, NodeContext
+from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Host, NodeContext
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.kubernetes import consent
 from raftchaos.faults.processes import pods
-from raftchaos.kubernetes import CONSENT, REVIEWS, Json, Kubernetes
+from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.cpu_load import CpuLoadParameters
 from raftchaos.model.faults.dns_failure import DnsFailureParameters
 from raftchaos.model.hiding import SECRET_URL
-from raftchaos.model.ledger import Ledger
+from raftchaos.model.ledger import WriteAuditSpec
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.mandate import Mandate
+from raftchaos.model.mandate import Impersonation
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.parameters.network import NetworkParameters
 from raftchaos.model.parameters.selection import ProcessSelection
-from raftchaos.model.part import Part, fields_of
-from raftchaos.model.probes import PROBES, declared
-from raftchaos.model.probes.base import TO_URL
+from raftchaos.model.part import SpecModel, document_fields
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.probes.base import CONNECTS_TO_URL
 from raftchaos.model.proxy_faults import INTERNAL_FAULTS
 from raftchaos.model.resolved import (
     HookAt,
@@ -45,9 +45,9 @@ from raftchaos.model.resolved import (
     ResolvedStep,
 )
 from tests.support.core.state_machine_driver import orchestration
-from tests.support.fakes.fake_clock import SteppedClock
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.faults.executor_driver import Reaper
+from tests.support.fakes.fake_clock import FakeClock
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import SettableReaper
 
 BANK, SHOP = "1c8a7f0e-2d4b-4f6a-9b3c-5e7d9f1a2b3c", "2c8a7f0e-2d4b-4f6a-9b3c-5e7d9f1a2b3c"
 CHOSEN = Pod("shop", "web-0", SHOP, "app", "here")
@@ -87,16 +87,16 @@ async def test_no_fault_of_the_catalogue_does_without(tmp_path: Path, monkeypatc
     def no(target: str, *_: object) -> NoReturn:
         raise Refused(f"{target} is not yours")
 
-    clock, did = SteppedClock(), list[str]()
-    host = Host(InMemoryProxy(clock), tmp_path, kubernetes_node="worker")
+    clock, did = FakeClock(), list[str]()
+    host = Host(FakeDataPlane(clock), tmp_path, kubernetes_node="worker")
     faults: dict[str, Any] = {name: Watched(build_fault(host, name), did) for name in (*FAULTS, *INTERNAL_FAULTS)}
     monkeypatch.setattr(Watched, "why_not", lambda _: None, raising=False)
-    monkeypatch.setattr("raftchaos.faults.executor.permission", lambda _: no)
-    executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=lambda: (), faults=faults)
+    monkeypatch.setattr("raftchaos.faults.executor.build_authorizer", lambda _: no)
+    executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=lambda: (), faults=faults)
     assert set(executor.types) == {*FAULTS, *INTERNAL_FAULTS}
     for name in executor.types:
         step = ResolvedStep("a", name, (ResolvedFault(name, {}),), 30.0)
-        for look in (executor.resolve, executor.foretell):
+        for look in (executor.resolve, executor.dry_run):
             with pytest.raises(Refused, match="is not yours"):
                 await look(step)
         with pytest.raises(InjectionFailed, match="is not yours"):
@@ -112,11 +112,11 @@ async def test_what_a_fault_finds_after_the_check_is_asked_about(
         if target in others:
             raise Refused("the other is not yours")
 
-    clock, others = SteppedClock(), set[str]()
-    host = Host(InMemoryProxy(clock), tmp_path, kubernetes_node="worker")
-    monkeypatch.setattr("raftchaos.faults.executor.permission", lambda _: one_by_one)
+    clock, others = FakeClock(), set[str]()
+    host = Host(FakeDataPlane(clock), tmp_path, kubernetes_node="worker")
+    monkeypatch.setattr("raftchaos.faults.executor.build_authorizer", lambda _: one_by_one)
     faults = {"process_kill": build_fault(host, "process_kill")}
-    executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=lambda: (), faults=faults)
+    executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=lambda: (), faults=faults)
     words = ["sleep", f"60.{os.getpid()}"]
     begin = partial(subprocess.Popen, words)
     step = ResolvedStep("a", "a", (ResolvedFault("process_kill", {"commandLine": " ".join(words), "count": 2}),), 30.0)
@@ -141,11 +141,11 @@ async def test_a_name_that_leads_elsewhere_after_the_check_is_asked_about(
     answers = iter(["192.0.2.1", "10.9.9.9"])
     found = lambda *_, **__: [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (next(answers), 0))]  # noqa: E731
     monkeypatch.setattr(socket, "getaddrinfo", found)
-    fault = build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "partition")
+    fault = build_fault(Host(FakeDataPlane(FakeClock()), tmp_path), "partition")
     wanted = fault.decode({"hosts": "db.test", "ports": 53})
     (target,) = fault.resolve(wanted, NODE)
     fault.undo_steps("key", target)
-    CHECK.set(check)
+    CURRENT_PERMISSION_CHECK.set(check)
     with pytest.raises(Refused, match=r"10\.9\.9\.9/32"):
         await fault.inject("key", target, wanted, 7, 1003.0)
 
@@ -170,35 +170,35 @@ def family() -> Iterator[tuple[int, int]]:
 def in_bank(family: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> int:
     """The process above the one of the pod."""
     groups = {family[1]: f"0::/kubepods.slice/kubepods-pod{BANK.replace('-', '_')}.slice/cri-containerd-1.scope"}
-    monkeypatch.setattr(touched, "groups_of", lambda pid: groups.get(pid, "0::/system.slice/a.service"))
+    monkeypatch.setattr(touched, "read_cgroup_file", lambda pid: groups.get(pid, "0::/system.slice/a.service"))
     return family[0]
 
 
-def found(target: str, node: NodeContext = NODE, parameters: Parameters | None = None) -> touched.Touched:
-    return touched.touched(target, parameters or Parameters(), node)
+def found(target: str, node: NodeContext = NODE, parameters: Parameters | None = None) -> touched.TargetBlastRadius:
+    return touched.find_blast_radius(target, parameters or Parameters(), node)
 
 
 def test_who_ends_a_process_touches_those_below_it(family: tuple[int, int], in_bank: int, tmp_path: Path) -> None:
-    both = touched.Touched(node=True, pods=frozenset({BANK}))
-    assert found(f"process:{family[1]}") == touched.Touched(pods=frozenset({BANK}))
+    both = touched.TargetBlastRadius(node=True, pods=frozenset({BANK}))
+    assert found(f"process:{family[1]}") == touched.TargetBlastRadius(pods=frozenset({BANK}))
     assert found(f"process:{in_bank}") == both
     file = tmp_path / "pid"
     file.write_text(str(in_bank))
     assert found("processes:all", parameters=ProcessSelection(pid_file=str(file))) == both
-    assert found("command:a", parameters=ProcessSelection(pid_file=str(file))) == both._replace(whole=True)
+    assert found("command:a", parameters=ProcessSelection(pid_file=str(file))) == both._replace(all_pods=True)
 
 
 def test_what_nobody_knows_more_about_is_the_whole_node() -> None:
-    whole = touched.Touched(node=True, whole=True)
+    whole = touched.TargetBlastRadius(node=True, all_pods=True)
     on_pod = NodeContext("here", (), pods=(CHOSEN,))
     assert found("anything:new") == found("node:worker", on_pod) == whole
-    assert found("anything:new", on_pod) == touched.Touched(pods=frozenset({SHOP}))
-    assert found("process:4194305") == touched.Touched()
+    assert found("anything:new", on_pod) == touched.TargetBlastRadius(pods=frozenset({SHOP}))
+    assert found("process:4194305") == touched.TargetBlastRadius()
 
 
 def test_the_network_of_the_node_leads_to_pods() -> None:
     there = found("network:node", parameters=NetworkParameters(hosts=["10.1.0.0/16"]))
-    assert (there.whole, [str(one) for one in there.addresses]) == (True, ["10.1.0.0/16"])
+    assert (there.all_pods, [str(one) for one in there.addresses]) == (True, ["10.1.0.0/16"])
 
 
 def test_the_name_servers_of_a_dns_fault_may_be_pods() -> None:
@@ -218,7 +218,7 @@ class Server:
         self.may = {"shop"}
 
     def ask(self, method: str, path: str, body: Any = None, content_type: str = "") -> Json:
-        if path == REVIEWS:
+        if path == ACCESS_REVIEWS_PATH:
             return {"status": {"allowed": body["spec"]["resourceAttributes"]["namespace"] in self.may}}
         name = path.split("?")[0].rpartition("/")[2]
         pods = {one: self._pod(one, space, uid) for one, space, uid in (("web-0", "shop", SHOP), ("db", "bank", BANK))}
@@ -231,7 +231,7 @@ class Server:
         return pods.get(name) or {"metadata": {"name": name, "annotations": self._said(name)}}
 
     def _said(self, name: str) -> dict[str, str]:
-        return {CONSENT: self.annotations[name]} if name in self.annotations else {}
+        return {CONSENT_ANNOTATION: self.annotations[name]} if name in self.annotations else {}
 
     def _pod(self, name: str, namespace: str, uid: str) -> Json:
         metadata = {"name": name, "namespace": namespace, "uid": uid, "annotations": self._said(name)}
@@ -242,49 +242,49 @@ class Server:
 def server(monkeypatch: pytest.MonkeyPatch) -> Server:
     made = Server()
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
-    monkeypatch.setattr(Kubernetes, "ask", lambda _, *said: made.ask(*said))
+    monkeypatch.setattr(Kubernetes, "request", lambda _, *said: made.ask(*said))
     return made
 
 
-def asked(what: touched.Touched, **mandate: Any) -> str:
+def asked(what: touched.TargetBlastRadius, **mandate: Any) -> str:
     """Why it may not be touched; "" if it may."""
-    step = ResolvedStep("a", "a", (), 30.0, pods=(CHOSEN,), mandate=Mandate(**mandate) if mandate else None)
+    step = ResolvedStep("a", "a", (), 30.0, pods=(CHOSEN,), mandate=Impersonation(**mandate) if mandate else None)
     try:
-        consent.check(what, "worker", step)
+        consent.authorize_fault(what, "worker", step)
     except Refused as error:
         return error.message
     return ""
 
 
 def test_pods_that_do_not_allow_faults_are_left_alone_by_any_name(server: Server) -> None:
-    bank, shop = (touched.Touched(pods=frozenset({uid})) for uid in (BANK, SHOP))
-    (network,) = touched.names.split(["10.1.0.0/16"])[0]
+    bank, shop = (touched.TargetBlastRadius(pods=frozenset({uid})) for uid in (BANK, SHOP))
+    (network,) = touched.names.split_hosts(["10.1.0.0/16"])[0]
     assert asked(shop) == ""
-    for reached in (bank, touched.Touched(addresses=(network,))):
+    for reached in (bank, touched.TargetBlastRadius(addresses=(network,))):
         assert asked(reached) == "the fault would touch the pod bank/db, which does not allow faults"
-    assert "does not list on worker" in asked(touched.Touched(pods=frozenset({"0" * 32})))
+    assert "does not list on worker" in asked(touched.TargetBlastRadius(pods=frozenset({"0" * 32})))
     assert asked(shop, spared=("shop",)) == "the fault would touch the pod shop/web-0, which is protected"
     server.annotations["web-0"] = "disabled"
-    for reached in (shop, touched.Touched(maker="/apis/apps/v1/namespaces/shop/deployments/web")):
+    for reached in (shop, touched.TargetBlastRadius(controller_path="/apis/apps/v1/namespaces/shop/deployments/web")):
         assert "shop/web-0, which does not" in asked(reached)
 
 
 def test_a_node_speaks_for_pods_that_say_nothing(server: Server) -> None:
-    whole = touched.Touched(node=True, whole=True)
+    whole = touched.TargetBlastRadius(node=True, all_pods=True)
     assert asked(whole) == ""
     assert "bank/db, which is protected" in asked(whole, spared=("bank",))
     server.annotations["bank"] = "disabled"
     assert "bank/db, which does not allow faults" in asked(whole)
-    assert asked(touched.Touched(node=True)) == ""
+    assert asked(touched.TargetBlastRadius(node=True)) == ""
     del server.annotations["worker"]
-    assert asked(touched.Touched(node=True)) == "the node worker does not allow faults"
+    assert asked(touched.TargetBlastRadius(node=True)) == "the node worker does not allow faults"
 
 
 def test_who_has_applied_it_must_be_allowed_to_reach_there(server: Server) -> None:
     server.annotations["bank"] = "enabled"
-    assert asked(touched.Touched(pods=frozenset({SHOP})), user="bob") == ""
-    assert "bob may not create" in asked(touched.Touched(pods=frozenset({BANK})), user="bob")
-    assert "in all namespaces" in asked(touched.Touched(node=True), user="bob")
+    assert asked(touched.TargetBlastRadius(pods=frozenset({SHOP})), user="bob") == ""
+    assert "bob may not create" in asked(touched.TargetBlastRadius(pods=frozenset({BANK})), user="bob")
+    assert "in all namespaces" in asked(touched.TargetBlastRadius(node=True), user="bob")
 
 
 HTTP = {"url": "http://10.1.0.7:8080/orders"}
@@ -299,38 +299,44 @@ STORE, OUTSIDE = "redis+sentinel://:password@10.2.0.9/main", "redis://192.0.2.1"
         {"steady_state": (ResolvedProbe("service", "tcp", {"address": "10.2.0.9:6379"}, {}),)},
         {"steady_state": (ResolvedProbe("pods", "kubernetes", {"namespace": "bank"}, {}),)},
         {"steady_state": (ResolvedProbe("by", "http", {"url": "http://192.0.2.1/", "proxyUrl": HTTP["url"]}, {}),)},
-        {"load": (ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, ledger=Ledger())),)},
-        {"load": (ResolvedLoad("l", LoadParameters(url=OUTSIDE, requests_per_second=1, ledger=Ledger(read=STORE))),)},
+        {"load": (ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, ledger=WriteAuditSpec())),)},
+        {
+            "load": (
+                ResolvedLoad(
+                    "l", LoadParameters(url=OUTSIDE, requests_per_second=1, ledger=WriteAuditSpec(read=STORE))
+                ),
+            )
+        },
     ],
     ids=["load", "hook", "service", "pods", "proxy", "store", "ledger"],
 )
 def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks: dict[str, Any]) -> None:
     wanted = orchestration(**asks)
-    consent.check_asked(Kubernetes(""), wanted)  # whoever submits it answers for it
+    consent.authorize_requests(Kubernetes(""), wanted)  # whoever submits it answers for it
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace bank"):
-        consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate("bob")))
+        consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
     with pytest.raises(Refused, match="outside the namespace shop"):
-        consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate(within="shop")))
+        consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation(within="shop")))
     server.may.add("bank")
-    consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate("bob")))
+    consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
 
 
 def test_every_url_of_a_probe_or_a_load_is_marked_as_a_place() -> None:
     def marks(kind: Any) -> Iterator[tuple[Any, ...]]:
-        is_part = isinstance(kind, type) and issubclass(kind, Part)
-        yield (inner := tuple(one.type for one in fields_of(kind)) if is_part else get_args(kind))
+        is_part = isinstance(kind, type) and issubclass(kind, SpecModel)
+        yield (inner := tuple(one.type for one in document_fields(kind)) if is_part else get_args(kind))
         yield from (found for one in inner for found in marks(one))
 
-    kinds = [LoadParameters, *(declared(name).parameters for name in PROBES)]
+    kinds = [LoadParameters, *(probe_type(name).parameters for name in PROBES)]
     urls = [found for kind in kinds for found in marks(kind) if SECRET_URL in found]
     assert len(urls) > 3
-    assert all(TO_URL in found for found in urls)
+    assert all(CONNECTS_TO_URL in found for found in urls)
 
 
 def test_a_probe_that_names_no_place_asks_the_node(server: Server) -> None:
     def asked_by_bob(name: str) -> None:
         wanted = orchestration(steady_state=(ResolvedProbe("a", name, {}, {}),))
-        consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate("bob")))
+        consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
 
     for name in ("command", "file", "process", "a new one"):
         with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
@@ -342,18 +348,20 @@ def test_a_probe_that_names_no_place_asks_the_node(server: Server) -> None:
 def test_a_name_that_leads_nowhere_yet_is_not_asked_for_a_user(server: Server) -> None:
     probe = ResolvedProbe("later", "http", {"url": "http://later.invalid/"}, {})
     with pytest.raises(NotFound, match=r"later\.invalid"):
-        consent.check_asked(Kubernetes(""), replace(orchestration(steady_state=(probe,)), mandate=Mandate("bob")))
+        consent.authorize_requests(
+            Kubernetes(""), replace(orchestration(steady_state=(probe,)), mandate=Impersonation("bob"))
+        )
 
 
 def test_what_is_meant_for_a_pod_that_ends_meanwhile_is_not_done_to_the_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pods, "processes_of", lambda _: frozenset({2**30}))  # no process has this number
+    monkeypatch.setattr(pods, "pod_pids", lambda _: frozenset({2**30}))  # no process has this number
     node = NodeContext("a", (), pods=(Pod("shop", "web", SHOP, "app", "a"),))
     with pytest.raises(NotFound, match="has just ended"):
-        build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "cpu_load").resolve(CpuLoadParameters(), node)
+        build_fault(Host(FakeDataPlane(FakeClock()), tmp_path), "cpu_load").resolve(CpuLoadParameters(), node)
 
 
 def test_where_there_is_no_kubernetes_operators_may_touch_the_machine() -> None:
-    assert consent.permission("") is None
-    assert targets.Targets("a", InMemoryProxy(SteppedClock()), tuple, None)
+    assert consent.build_authorizer("") is None
+    assert targets.TargetResolver("a", FakeDataPlane(FakeClock()), tuple, None)

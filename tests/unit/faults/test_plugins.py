@@ -17,16 +17,16 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.errors import InjectionFailed, NotFound, RaftchaosError, Refused
-from raftchaos.faults import PLUGGED, build_fault
+from raftchaos.faults import PLUGIN_MODULES, build_fault
 from raftchaos.faults.base import Fault, Host, NodeContext
 from raftchaos.faults.plugins import executables, packages
 from raftchaos.faults.resources import marks
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.uses import Use, undo_plan_of
+from raftchaos.faults.uses import Injection, build_undo_plan
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.custom import CustomParameters
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.faults.executor_driver import undo_open
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import undo_open_records
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "plugins"
 NODE = NodeContext("a", ())
@@ -43,7 +43,7 @@ class Stage:
             path.chmod(0o755)
         self.flag = folder / "flag"
         self.parameters = CustomParameters(plugin="maintenance-page", arguments={"file": str(self.flag)})
-        self.host = Host(proxy=InMemoryProxy(SystemClock()), data_dir=folder, plugins=self.folder)
+        self.host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=folder, plugins=self.folder)
         self.fault: Fault = build_fault(self.host, "custom")
 
     def script(self, part: str, text: str) -> None:
@@ -55,7 +55,7 @@ class Stage:
         await self.fault.inject(KEY, TARGET, self.parameters, 7, 1e12)
 
     def steps(self) -> list[dict[str, Any]]:
-        return undo_plan_of([Use(0, self.fault, TARGET, self.parameters, KEY, 7)])
+        return build_undo_plan([Injection(0, self.fault, TARGET, self.parameters, KEY, 7)])
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Stage:
 
 
 async def test_the_example_goes_on_and_off(stage: Stage) -> None:
-    assert stage.fault.why_not() is None
+    assert stage.fault.unsupported_reason() is None
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     await stage.inject()
     assert stage.flag.read_text() == KEY
@@ -94,7 +94,7 @@ async def test_it_is_reverted_without_the_peer(stage: Stage, tmp_path: Path) -> 
     with journal.lock(1.0):
         journal.record_open("t/1/0/a/1", "continuous", stage.steps())
         await stage.inject()
-        assert undo_open(journal) == {}
+        assert undo_open_records(journal) == {}
     assert not stage.flag.exists()
     assert journal.records()["t/1/0/a/1"].effects == ({"touched": 1},)
     journal.close()
@@ -103,10 +103,10 @@ async def test_it_is_reverted_without_the_peer(stage: Stage, tmp_path: Path) -> 
 async def test_what_inject_leaves_running_ends_with_it(stage: Stage) -> None:
     stage.script("inject", "sleep 600 >/dev/null 2>&1 &")
     await stage.inject()
-    token = marks.token_of(stage.host.owner, KEY, TARGET)
-    assert len(marks.bearers(token)) == 1
+    token = marks.make_token(stage.host.owner, KEY, TARGET)
+    assert len(marks.stressor_pids(token)) == 1
     await stage.fault.revert(KEY, TARGET)
-    assert marks.bearers(token) == []
+    assert marks.stressor_pids(token) == []
 
 
 async def test_one_that_fails_says_why(stage: Stage) -> None:
@@ -121,7 +121,7 @@ async def test_one_that_fails_says_why(stage: Stage) -> None:
 
 
 async def test_a_revert_that_hangs_is_given_up(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(executables, "REVERT_TIMEOUT", 0.2)
+    monkeypatch.setattr(executables, "REVERT_TIMEOUT_SECONDS", 0.2)
     await stage.inject()
     stage.script("revert", "sleep 600")
     with pytest.raises(RaftchaosError, match="did not end within"):
@@ -137,7 +137,7 @@ async def test_a_service_that_revert_starts_again_is_left_running(stage: Stage) 
 
 
 async def test_a_revert_whose_output_outlives_it_holds_nobody_up(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(executables, "REVERT_TIMEOUT", 0.5)
+    monkeypatch.setattr(executables, "REVERT_TIMEOUT_SECONDS", 0.5)
     await stage.inject()
     pid_file = stage.folder.parent / "pid"
     stage.script("revert", f"setsid sh -c 'echo $$ >{pid_file}; exec sleep 20' & sleep 600")
@@ -180,8 +180,8 @@ def test_only_what_is_there_by_its_name(stage: Stage, name: str) -> None:
 
 
 def test_a_peer_without_a_folder_allows_none(tmp_path: Path) -> None:
-    host = Host(proxy=InMemoryProxy(SystemClock()), data_dir=tmp_path)
-    assert "--plugins" in build_fault(host, "custom").why_not()
+    host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path)
+    assert "--plugins" in build_fault(host, "custom").unsupported_reason()
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_a_peer_without_a_folder_allows_none(tmp_path: Path) -> None:
     ],
 )
 def test_counts_of_the_last_line(said: str, counts: dict[str, int]) -> None:
-    assert executables.counts_of(said) == counts
+    assert executables.parse_counters(said) == counts
 
 
 # ---- Python packages
@@ -207,12 +207,12 @@ def install(folder: Path, *names: str) -> None:
     info.mkdir()
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: raftchaos-flag-file\nVersion: 1.0\n")
     points = "\n".join(f"{name} = raftchaos_flag_file" for name in names)
-    (info / "entry_points.txt").write_text(f"[{packages.GROUP}]\n{points}\n")
+    (info / "entry_points.txt").write_text(f"[{packages.ENTRY_POINT_GROUP}]\n{points}\n")
 
 
 def test_the_project_file_of_the_example_has_the_entry_point() -> None:
     text = (EXAMPLES / "python" / "pyproject.toml").read_text()
-    assert f'[project.entry-points."{packages.GROUP}"]\nflag_file = "raftchaos_flag_file"' in text
+    assert f'[project.entry-points."{packages.ENTRY_POINT_GROUP}"]\nflag_file = "raftchaos_flag_file"' in text
 
 
 @pytest.fixture
@@ -223,14 +223,14 @@ def loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     refused = packages.load()
     yield refused  # type: ignore[misc]
     FAULTS.data = before
-    PLUGGED.clear()
+    PLUGIN_MODULES.clear()
     sys.modules.pop("raftchaos_flag_file", None)
 
 
 async def test_a_package_brings_its_fault(loaded: dict[str, str], tmp_path: Path) -> None:
     assert list(FAULTS) == sorted(FAULTS)
     assert "expected a FaultType of the type another_name" in loaded["another_name"]
-    host = Host(proxy=InMemoryProxy(SystemClock()), data_dir=tmp_path)
+    host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path)
     fault = build_fault(host, "flag_file")
     path = tmp_path / "flag"
     parameters = fault.decode({"path": str(path)})
@@ -241,8 +241,8 @@ async def test_a_package_brings_its_fault(loaded: dict[str, str], tmp_path: Path
         fault.resolve(parameters, NODE)
     journal = UndoJournal(tmp_path)
     with journal.lock(1.0):
-        journal.record_open("r", "continuous", undo_plan_of([Use(0, fault, target, parameters, KEY, 1)]))
-        assert undo_open(journal) == {}
+        journal.record_open("r", "continuous", build_undo_plan([Injection(0, fault, target, parameters, KEY, 1)]))
+        assert undo_open_records(journal) == {}
     assert not path.exists()
     assert journal.records()["r"].effects == ({"touched": 1},)
     journal.close()
@@ -253,7 +253,7 @@ def test_a_package_that_is_gone_leaves_its_record_open(tmp_path: Path) -> None:
     journal = UndoJournal(tmp_path)
     with journal.lock(1.0):
         journal.record_open("r", "continuous", [{"do": "plugin:nobody", "fault": 0}])
-        left = undo_open(journal, "command")
+        left = undo_open_records(journal, "command")
     assert "no installed package has the fault nobody" in left["r"]
     journal.close()
 

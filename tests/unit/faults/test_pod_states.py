@@ -11,13 +11,13 @@ from raftchaos.errors import ApiServerFailed
 from raftchaos.faults import pod_states
 from raftchaos.faults.base import Host
 from raftchaos.faults.pod_kill import make as pod_kill
-from raftchaos.faults.pod_states import PodStates, state_of
-from raftchaos.faults.uses import Use
-from raftchaos.kubernetes import GONE, Json, Kubernetes
+from raftchaos.faults.pod_states import PodWatcher, fetch_pod_health
+from raftchaos.faults.uses import Injection
+from raftchaos.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod
-from tests.support.fakes.fake_clock import SteppedClock
-from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_clock import FakeClock
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.waiting import until
 
 WEB = Pod("shop", "web", "uid", "web", "a")
@@ -37,7 +37,7 @@ def test_a_pod_is_ready_only_if_it_is_the_same(monkeypatch: pytest.MonkeyPatch) 
         (described(restarts=2), (True, 2)),
         (described(ready=False), (False, 0)),
         (described(uid="another"), (False, 0)),
-        (ApiServerFailed("gone", GONE), (False, 0)),
+        (ApiServerFailed("gone", HTTP_NOT_FOUND), (False, 0)),
     ):
 
         def ask(_: object, *said: object, answer: Json | ApiServerFailed = answer) -> Json:
@@ -45,12 +45,12 @@ def test_a_pod_is_ready_only_if_it_is_the_same(monkeypatch: pytest.MonkeyPatch) 
                 raise answer
             return answer
 
-        monkeypatch.setattr(Kubernetes, "ask", ask)
-        assert state_of(WEB) == expected
+        monkeypatch.setattr(Kubernetes, "request", ask)
+        assert fetch_pod_health(WEB) == expected
 
 
 async def test_what_became_of_pods_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock = SteppedClock()
+    clock = FakeClock()
     found: list[tuple[bool, int] | None] = [(True, 4), None, (False, 4), (False, 5), (True, 5)]
 
     def look(_: Pod) -> tuple[bool, int]:
@@ -59,9 +59,9 @@ async def test_what_became_of_pods_is_counted(monkeypatch: pytest.MonkeyPatch) -
             raise ApiServerFailed("no answer", 0)
         return state
 
-    monkeypatch.setattr(pod_states, "_LOOK", 0.0)
-    monkeypatch.setattr(pod_states, "state_of", look)
-    states = PodStates(clock)
+    monkeypatch.setattr(pod_states, "_POLL_SECONDS", 0.0)
+    monkeypatch.setattr(pod_states, "fetch_pod_health", look)
+    states = PodWatcher(clock)
     states.begin("run", (), [WEB])
     in_use = asyncio.Event()
     in_use.set()
@@ -73,8 +73,8 @@ async def test_what_became_of_pods_is_counted(monkeypatch: pytest.MonkeyPatch) -
 
 
 async def test_nobody_looks_at_pods_that_the_fault_ends(tmp_path: Path) -> None:
-    clock = SteppedClock()
-    fault = pod_kill(Host(proxy=InMemoryProxy(clock), data_dir=tmp_path))
-    states = PodStates(clock)
-    states.begin("run", [Use(0, fault, "pod:shop/web", Parameters(), "key", 1)], [WEB])
+    clock = FakeClock()
+    fault = pod_kill(Host(proxy=FakeDataPlane(clock), data_dir=tmp_path))
+    states = PodWatcher(clock)
+    states.begin("run", [Injection(0, fault, "pod:shop/web", Parameters(), "key", 1)], [WEB])
     assert not states._runs

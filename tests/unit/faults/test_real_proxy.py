@@ -12,19 +12,19 @@ from typing import Any
 import pytest
 
 from raftchaos.address import parse_address
-from raftchaos.agent.proxies import NodeProxies
+from raftchaos.agent.proxies import ProxyManager
 from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.by_hand import Reverted, revert_all
+from raftchaos.faults.by_hand import OfflineRevertResult, revert_all
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.faults.executor_driver import undo_open
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until
 
 CLOCK = SystemClock()
@@ -42,8 +42,8 @@ class Stage:
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
-        self.proxy = ProxyProcess(data_dir / "proxy", CLOCK)
-        self.proxies = NodeProxies(data_dir, control=self.proxy)
+        self.proxy = ProxySupervisor(data_dir / "proxy", CLOCK)
+        self.proxies = ProxyManager(data_dir, control=self.proxy)
         host = Host(proxy=self.proxy, data_dir=data_dir)
         faults = {
             name: build_fault(host, name)
@@ -93,7 +93,7 @@ class Stage:
 
 
 def one_step(fault: str, parameters: dict[str, object]) -> ResolvedStep:
-    complete = read(FAULTS[fault].parameters, parameters).complete()
+    complete = parse_model_or_raise(FAULTS[fault].parameters, parameters).to_document()
     return ResolvedStep("s", fault, (ResolvedFault(fault, complete),), 60.0)
 
 
@@ -132,29 +132,32 @@ async def test_an_undo_plan_takes_it_back_without_main(stage: Stage, fault: str,
     assert bitten(fault, await stage.get())
     journal = UndoJournal(stage.data_dir)
     with journal.lock(5):
-        assert await asyncio.to_thread(undo_open, journal) == {}
+        assert await asyncio.to_thread(undo_open_records, journal) == {}
     journal.close()
     assert not bitten(fault, await stage.get())
-    await until(lambda: RUN in stage.executor.reverted())
-    assert stage.executor.reverted()[RUN][0]["touched"] >= 1
+    await until(lambda: RUN in stage.executor.reverted_runs())
+    assert stage.executor.reverted_runs()[RUN][0]["touched"] >= 1
     assert (await stage.executor.revert(RUN)).effects[0]["touched"] >= 1
 
 
 async def test_what_is_on_is_reverted_by_hand(stage: Stage) -> None:
     await stage.start("http_error", statusCode=503)
     assert (await stage.get())[0] == "503"
-    assert await asyncio.to_thread(revert_all, stage.data_dir) == Reverted((RUN,), {})
+    assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((RUN,), {})
     assert (await stage.get())[0] == "200"
-    await until(lambda: RUN in stage.executor.reverted())
-    assert stage.executor.reverted()[RUN][0]["touched"] >= 1
-    assert await asyncio.to_thread(revert_all, stage.data_dir) == Reverted((), {})
+    await until(lambda: RUN in stage.executor.reverted_runs())
+    assert stage.executor.reverted_runs()[RUN][0]["touched"] >= 1
+    assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((), {})
 
 
 async def test_a_fault_of_http_tells_what_it_could_not_look_into(stage: Stage) -> None:
     await stage.start("http_error")
     await stage.get(before=b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
     await stage.executor.revert(RUN)
-    assert stage.executor.untouched(RUN) == "proxy web relays HTTP/2, in which http_error sees no request"
+    assert (
+        stage.executor.describe_ineffective_faults(RUN)
+        == "proxy web relays HTTP/2, in which http_error sees no request"
+    )
 
 
 @pytest.mark.parametrize(
@@ -173,7 +176,7 @@ async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
     for _ in range(2):
         assert (await stage.get())[0] == "200"
     await stage.executor.revert(RUN)
-    assert stage.executor.untouched(RUN) == f"what reached proxy web was left alone: {why}"
+    assert stage.executor.describe_ineffective_faults(RUN) == f"what reached proxy web was left alone: {why}"
 
 
 @pytest.mark.parametrize(
@@ -204,7 +207,7 @@ async def test_traffic_that_a_fault_did_not_change_is_not_said_to_be_missing(
     await stage.start(type_, **parameters)
     assert (await stage.get())[0] == "200"
     await stage.executor.revert(RUN)
-    assert stage.executor.untouched(RUN).startswith(why)
+    assert stage.executor.describe_ineffective_faults(RUN).startswith(why)
 
 
 async def test_a_connection_without_a_request_is_not_reported_as_missing_traffic(stage: Stage) -> None:
@@ -215,7 +218,7 @@ async def test_a_connection_without_a_request_is_not_reported_as_missing_traffic
     writer.close()
     await stage.executor.revert(RUN)
     expected = "no request on which http_error acts went through proxy web (connections: 1)"
-    assert stage.executor.untouched(RUN).startswith(expected)
+    assert stage.executor.describe_ineffective_faults(RUN).startswith(expected)
 
 
 async def test_requests_that_could_not_be_followed_are_told_also_by_a_fault_that_touched_others(stage: Stage) -> None:
@@ -224,14 +227,16 @@ async def test_requests_that_could_not_be_followed_are_told_also_by_a_fault_that
     await stage.get()
     await stage.executor.revert(RUN)
     told = "not followed: 2 requests after a message whose length can be read in two ways"
-    assert stage.executor.untouched(RUN) == told
+    assert stage.executor.describe_ineffective_faults(RUN) == told
 
 
 async def test_a_fault_of_http_is_refused_where_tls_hides_the_requests(stage: Stage) -> None:
     await stage.start("http_error")
     assert (await stage.get(before=b"\x16\x03\x01"))[0] == "200"
     await stage.executor.revert(RUN)
-    assert stage.executor.untouched(RUN) == "proxy web relays TLS, in which http_error sees no request"
+    assert (
+        stage.executor.describe_ineffective_faults(RUN) == "proxy web relays TLS, in which http_error sees no request"
+    )
     http_error, slow_cart = one_step("http_error", {}), one_step("latency", {"match": {"path": "/cart"}})
     for step in (http_error, slow_cart):
         with pytest.raises(Refused, match="proxy web relays TLS, in which"):

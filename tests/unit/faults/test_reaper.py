@@ -16,15 +16,15 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.faults.reaper import ANOTHER_RUNS, boot_clock
+from raftchaos.faults.reaper import EXIT_ALREADY_RUNNING, boot_clock
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import Watched, start_of
+from raftchaos.faults.watching import WatchedProcess, process_start_time
 from raftchaos.records import wire
-from tests.support.fakes.fake_proxy_process import ProxyThread
+from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
 RUN = "t/1/0/a/1"
 KEY = RUN + "#0@web"
-BOUND = 10 * limits.REVERT  # a reaper has to start first, on a machine that may be busy
+BOUND = 10 * limits.REVERT_BUDGET  # a reaper has to start first, on a machine that may be busy
 """How long a test waits for what must have happened within `limits.REVERT`."""
 
 MAIN = """
@@ -52,7 +52,7 @@ def wait_until(condition: Callable[[], Any], what: str, timeout: float = BOUND) 
 class World:
     """A data directory with one open record, a main that does nothing, a reaper, and the proxy it acts on."""
 
-    def __init__(self, data_dir: Path, proxy: ProxyThread) -> None:
+    def __init__(self, data_dir: Path, proxy: FakeProxyProcess) -> None:
         self.data_dir = data_dir
         self.proxy = proxy
         self.journal = UndoJournal(data_dir)
@@ -84,7 +84,7 @@ class World:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection, contextlib.suppress(OSError):
             connection.settimeout(5)
             connection.connect(str(self.data_dir / "reaper.sock"))
-            return wire.ask(connection, {**message, "id": 1}, time.monotonic() + 5)
+            return wire.send_request(connection, {**message, "id": 1}, time.monotonic() + 5)
         return {}
 
     def done_by(self, run: str = RUN) -> str:
@@ -103,7 +103,7 @@ class World:
 
 
 @pytest.fixture
-def world(data_dir: Path, proxy: ProxyThread) -> Iterator[World]:
+def world(data_dir: Path, proxy: FakeProxyProcess) -> Iterator[World]:
     made = World(data_dir, proxy)
     yield made
     made.close()
@@ -238,7 +238,7 @@ def test_one_reaper_stands_at_a_time(world: World) -> None:
     main = world.start_main()
     first = world.start_reaper(main)
     second = world.start_reaper(main, lease=0.0)
-    assert second.wait(20) == ANOTHER_RUNS
+    assert second.wait(20) == EXIT_ALREADY_RUNNING
     first.kill()
     first.wait()
     world.start_reaper(main)
@@ -270,11 +270,11 @@ def test_garbage_on_its_socket_changes_nothing(world: World) -> None:
 
 def test_a_pid_that_was_given_to_another_process_is_not_main(world: World) -> None:
     other = world.start_main()
-    stranger = Watched(other.pid, start_of(other.pid) - 1)
+    stranger = WatchedProcess(other.pid, process_start_time(other.pid) - 1)
     assert not stranger.alive()
     stranger.kill()
     assert other.poll() is None
-    mine = Watched(other.pid, start_of(other.pid))
+    mine = WatchedProcess(other.pid, process_start_time(other.pid))
     assert mine.alive()
     mine.kill()
     other.wait()
@@ -289,15 +289,15 @@ def test_killing_main_takes_its_helpers_but_nobody_elses_group(world: World) -> 
     with subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True) as main:
         assert main.stdout is not None
         helper = int(main.stdout.readline())
-        watched = Watched(main.pid, start_of(main.pid))  # it is in the process group of this test
+        watched = WatchedProcess(main.pid, process_start_time(main.pid))  # it is in the process group of this test
         watched.kill()
         watched.close()
-    wait_until(lambda: start_of(helper) == 0, "the helper is gone")
+    wait_until(lambda: process_start_time(helper) == 0, "the helper is gone")
 
 
 def test_what_stands_for_the_life_of_main_ends_with_main_and_not_with_the_lease(world: World) -> None:
     main = world.start_main()
-    world.open_record("own", f"{main.pid} {start_of(main.pid)}")
+    world.open_record("own", f"{main.pid} {process_start_time(main.pid)}")
     world.open_record("other", f"{main.pid} 1")
     world.open_record()
     reaper = world.start_reaper(main, lease=0.3)

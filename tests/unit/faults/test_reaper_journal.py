@@ -14,7 +14,7 @@ import pytest
 
 from raftchaos.faults.reaper_journal import ReaperJournal
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undoer import Undoer
+from raftchaos.faults.undoer import Reverter
 
 PLAN = [{"do": "proxy.revert", "socket": "/nobody", "key": "k", "fault": 0}]
 HANGS = 20.0  # seconds; nobody waits for so long
@@ -31,7 +31,7 @@ class Hand:
             monkeypatch.setattr(os, name, self._hanging(getattr(os, name)))
         self.journal = UndoJournal(data_dir)
         self.thread = ThreadPoolExecutor(1)
-        self.undoer = Undoer(self.journal, "reaper")
+        self.undoer = Reverter(self.journal, "reaper")
         self.files = ReaperJournal(self.journal, self.undoer, self.thread)
         self.other = UndoJournal(data_dir)
 
@@ -66,8 +66,8 @@ def test_what_was_open_is_undone_while_the_disk_hangs_and_marked_when_it_is_back
     hand.hang()
     assert hand.open() == ["a", "b"], "as it was read last"
     assert hand.undoer.undo(hand.files.open_records()) == {}
-    assert "could not be recorded" in hand.files.write_down()
-    assert hand.files.writing
+    assert "could not be recorded" in hand.files.mark_done()
+    assert hand.files.is_writing
     assert hand.open() == []
     assert not hand.works.is_set(), "nobody has waited for the disk"
     assert not hand.other.try_lock(), "main injects nothing before it can know what was reverted"
@@ -86,7 +86,7 @@ def test_what_was_opened_while_it_could_not_be_read_is_seen_at_once_when_it_can(
     hand.go_on()
     hand.thread.submit(int).result(HANGS)
     assert hand.open() == ["a", "b", "c"]
-    assert hand.files.problem is None
+    assert hand.files.read_problem is None
 
 
 def test_a_disk_that_fails_is_no_disk_without_faults(hand: Hand, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,21 +99,21 @@ def test_a_disk_that_fails_is_no_disk_without_faults(hand: Hand, monkeypatch: py
         patch.setattr(os, "stat", fail)
         patch.setattr(os, "pwrite", fail)
         assert hand.open() == ["a", "b"]
-        assert "Input/output error" in hand.files.problem
-        assert not hand.files.damaged
+        assert "Input/output error" in hand.files.read_problem
+        assert not hand.files.is_damaged
         assert hand.undoer.undo(hand.files.open_records()) == {}
-        assert "Input/output error" in hand.files.write_down()
+        assert "Input/output error" in hand.files.mark_done()
     assert hand.open() == []
-    assert hand.files.write_down() is None
+    assert hand.files.mark_done() is None
     assert hand.other.open_records() == []
 
 
 def test_what_was_undone_without_the_lock_is_undone_once_more(hand: Hand) -> None:
     records = hand.files.open_records()
     assert hand.undoer.undo(records) == {}
-    hand.undoer.doubt()
+    hand.undoer.require_second_pass()
     assert hand.open() == ["a", "b"]
     assert hand.undoer.undo(records) == {}
-    assert hand.files.write_down() is None
+    assert hand.files.mark_done() is None
     assert hand.open() == []
     assert hand.other.open_records() == []

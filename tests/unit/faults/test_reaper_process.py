@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.faults.reaper import read_process
-from raftchaos.faults.reaper_process import ReaperProcess, reaper_command, reaper_lock_path, reaper_runs
+from raftchaos.faults.reaper import read_pid_file
+from raftchaos.faults.reaper_process import ReaperSupervisor, is_reaper_running, reaper_command, reaper_lock_path
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import start_of
-from tests.support.fakes.fake_proxy_process import ProxyThread
+from raftchaos.faults.watching import process_start_time
+from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 from tests.support.waiting import until
 
 CLOCK = SystemClock()
@@ -29,7 +29,7 @@ class Supervised:
     """A supervisor that runs, and the end of every reaper that it started."""
 
     def __init__(self, data_dir: Path) -> None:
-        self.reaper = ReaperProcess(data_dir, CLOCK)
+        self.reaper = ReaperSupervisor(data_dir, CLOCK)
         self.task = asyncio.create_task(self.reaper.run())
 
     async def close(self) -> None:
@@ -45,7 +45,7 @@ async def supervised(data_dir: Path) -> AsyncIterator[Supervised]:
     await until(lambda: made.reaper.running)
     yield made
     await made.close()
-    assert not reaper_runs(data_dir)
+    assert not is_reaper_running(data_dir)
 
 
 async def test_it_stands_and_confirms_the_lease(supervised: Supervised) -> None:
@@ -58,7 +58,7 @@ async def test_it_stands_and_confirms_the_lease(supervised: Supervised) -> None:
 
 async def test_one_that_was_killed_is_replaced_and_told_the_lease(supervised: Supervised) -> None:
     end = CLOCK.boot() + 30
-    supervised.reaper.tell_lease(end)
+    supervised.reaper.send_lease(end)
     await until(lambda: supervised.reaper.lease_end == end)
     first = supervised.reaper.pid
     os.kill(first, signal.SIGKILL)
@@ -80,16 +80,16 @@ async def test_one_that_was_killed_is_replaced_on_a_full_disk(
 async def test_one_that_is_frozen_is_replaced(supervised: Supervised) -> None:
     first = supervised.reaper.pid
     os.kill(first, signal.SIGSTOP)
-    supervised.reaper.tell_lease(CLOCK.boot() + 30)
+    supervised.reaper.send_lease(CLOCK.boot() + 30)
     await until(lambda: supervised.reaper.pid not in (0, first) and supervised.reaper.lease_end > 0)
-    assert start_of(first) == 0
+    assert process_start_time(first) == 0
 
 
 async def test_a_restarted_one_does_not_undo_what_is_on_under_the_present_lease(
-    supervised: Supervised, data_dir: Path, proxy: ProxyThread
+    supervised: Supervised, data_dir: Path, proxy: FakeProxyProcess
 ) -> None:
     end = CLOCK.boot() + 30
-    supervised.reaper.tell_lease(end)
+    supervised.reaper.send_lease(end)
     await until(lambda: supervised.reaper.lease_end == end)
     journal = UndoJournal(data_dir)
     with journal.lock(5):
@@ -117,7 +117,7 @@ def start_orphan(data_dir: Path) -> None:
 
 
 async def test_it_waits_until_the_old_reaper_is_gone_and_takes_over_what_is_open(
-    data_dir: Path, proxy: ProxyThread
+    data_dir: Path, proxy: FakeProxyProcess
 ) -> None:
     journal = UndoJournal(data_dir)
     with journal.lock(5):
@@ -125,10 +125,10 @@ async def test_it_waits_until_the_old_reaper_is_gone_and_takes_over_what_is_open
     proxy.refusing = True
     start_orphan(data_dir)
     await until(lambda: len(proxy.asked) >= 1)
-    old = read_process(reaper_lock_path(data_dir))
+    old = read_pid_file(reaper_lock_path(data_dir))
     made = Supervised(data_dir)
     await until(lambda: made.reaper.running)
-    assert start_of(old[0]) != old[1]
+    assert process_start_time(old[0]) != old[1]
     assert made.reaper.pid != old[0]
     proxy.refusing = False
     await until(lambda: not journal.open_records())
@@ -140,9 +140,9 @@ async def test_it_waits_until_the_old_reaper_is_gone_and_takes_over_what_is_open
 async def test_it_adopts_the_reaper_that_the_proxy_started_for_this_main(data_dir: Path) -> None:
     folder = data_dir / "undo"
     folder.mkdir()
-    (folder / "main").write_text(f"{os.getpid()} {start_of(os.getpid())}\n")
+    (folder / "main").write_text(f"{os.getpid()} {process_start_time(os.getpid())}\n")
     other = start_reaper(data_dir)
-    await until(lambda: reaper_runs(data_dir))
+    await until(lambda: is_reaper_running(data_dir))
     made = Supervised(data_dir)
     await until(lambda: made.reaper.running)
     assert made.reaper.pid == other.pid
@@ -153,7 +153,7 @@ async def test_it_adopts_the_reaper_that_the_proxy_started_for_this_main(data_di
 async def test_why_none_runs_is_told(data_dir: Path, caplog: pytest.LogCaptureFixture) -> None:
     (data_dir / "undo").mkdir()
     (data_dir / "undo" / "reaper.lock").mkdir()
-    reaper = ReaperProcess(data_dir, CLOCK)
+    reaper = ReaperSupervisor(data_dir, CLOCK)
     task = asyncio.create_task(reaper.run())
     await until(lambda: "reaper.lock" in caplog.text)
     task.cancel()

@@ -15,13 +15,13 @@ from raftchaos.faults import build_fault
 from raftchaos.faults import executor as executing
 from raftchaos.faults.base import Host
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.replaced import Followed, followed
-from raftchaos.faults.uses import Use
+from raftchaos.faults.replaced import TrackedTargets, track_targets
+from raftchaos.faults.uses import Injection
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod, ResolvedFault, ResolvedStep
-from tests.support.fakes.fake_clock import SteppedClock
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.faults.executor_driver import Reaper
+from tests.support.fakes.fake_clock import FakeClock
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import SettableReaper
 from tests.support.waiting import until
 
 FIRST, SECOND = "t/1/0/a/1", "t/1/1/a/1"
@@ -49,28 +49,28 @@ def test_a_process_that_ends_before_its_fault_is_on_has_ended(
 ) -> None:
     step, fault = (
         pause(tmp_path, "one", sleepers[0]),
-        build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "process_pause"),
+        build_fault(Host(FakeDataPlane(FakeClock()), tmp_path), "process_pause"),
     )
-    use = Use(0, fault, f"process:{sleepers[0].pid}", Parameters(), f"{FIRST}#0", 7)
-    before = followed(FIRST, step, [use], ())
+    use = Injection(0, fault, f"process:{sleepers[0].pid}", Parameters(), f"{FIRST}#0", 7)
+    before = track_targets(FIRST, step, [use], ())
     assert before is not None
-    assert not before.ended()
+    assert not before.any_exited()
     sleepers[0].kill()
     sleepers[0].wait()
-    after = followed(FIRST, step, [use], ())
+    after = track_targets(FIRST, step, [use], ())
     assert after is not None
-    assert before.ended()
-    assert after.ended()
+    assert before.any_exited()
+    assert after.any_exited()
 
 
 async def test_a_run_may_be_forgotten_while_another_one_is_looked_at(
     tmp_path: Path, sleepers: list[subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "LOST_LOOK", 0.01)
-    clock = SteppedClock()
-    host = Host(proxy=InMemoryProxy(clock), data_dir=tmp_path)
+    monkeypatch.setattr(limits, "FAULT_MONITOR_INTERVAL", 0.01)
+    clock = FakeClock()
+    host = Host(proxy=FakeDataPlane(clock), data_dir=tmp_path)
     faults = {"process_pause": build_fault(host, "process_pause")}
-    executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=tuple, faults=faults)
+    executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=tuple, faults=faults)
     for run, process in ((FIRST, sleepers[0]), (SECOND, sleepers[1])):
         step = pause(tmp_path, run.replace("/", "-"), process)
         await executor.start(run, step, await executor.resolve(step), 7, lambda: 1003.0)
@@ -86,9 +86,9 @@ async def test_a_run_may_be_forgotten_while_another_one_is_looked_at(
     sleepers[0].kill()
     sleepers[0].wait()
     running = asyncio.create_task(executor.run())
-    await until(lambda: running.done() or bool(executor.troubles()))
+    await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.troubles() == {FIRST: reasons.REPLACED}
+    assert executor.early_end_reasons() == {FIRST: reasons.REPLACED}
     await executor.revert(FIRST)
     executor.close()
 
@@ -97,20 +97,22 @@ async def test_a_fault_that_ended_with_its_pod_goes_on_at_the_next_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also if its loss is noticed before the end of the pod."""
-    monkeypatch.setattr(limits, "LOST_LOOK", 0.01)
+    monkeypatch.setattr(limits, "FAULT_MONITOR_INTERVAL", 0.01)
 
     async def lost(_: object) -> dict[str, str]:
         return {FIRST: "its network is gone"}
 
-    monkeypatch.setattr(executing, "find_lost", lost)
-    clock = SteppedClock()
-    host = Host(proxy=InMemoryProxy(clock), data_dir=tmp_path)
-    executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=tuple, faults={})
+    monkeypatch.setattr(executing, "find_ended_faults", lost)
+    clock = FakeClock()
+    host = Host(proxy=FakeDataPlane(clock), data_dir=tmp_path)
+    executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=tuple, faults={})
     step = ResolvedStep("cut", "partition", (ResolvedFault("partition", {}),), 30.0, retarget=True)
-    executor._replacements.runs[FIRST] = Followed(step, frozenset(), [Pod("shop", "web", "gone", "web", "a")], [None])
-    executor._in_use.set()
+    executor._replacements.runs[FIRST] = TrackedTargets(
+        step, frozenset(), [Pod("shop", "web", "gone", "web", "a")], [None]
+    )
+    executor._has_injections.set()
     running = asyncio.create_task(executor.run())
-    await until(lambda: running.done() or bool(executor.troubles()))
+    await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.troubles() == {FIRST: reasons.REPLACED}
+    assert executor.early_end_reasons() == {FIRST: reasons.REPLACED}
     executor.close()

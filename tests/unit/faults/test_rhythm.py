@@ -15,19 +15,19 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core import reasons
 from raftchaos.errors import InjectionFailed, Refused
-from raftchaos.faults.base import Host, Lost, NodeContext
+from raftchaos.faults.base import EndedInjections, Host, NodeContext
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.rhythm import beats
 from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undo_records import Step
+from raftchaos.faults.undo_records import UndoStep
 from raftchaos.faults.uses import undo_parameters
 from raftchaos.model.faults.custom import CustomParameters
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.parameters import Every, FaultParameters, OneShotParameters, Parameters, Pulse
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from raftchaos.model.runs import AWAY
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.faults.executor_driver import undo_open
+from raftchaos.model.runs import AWAY_MS_COUNTER
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until
 
 RUN = "t/1/0/a/1"
@@ -55,19 +55,19 @@ class Recording:
         self.observed: list[tuple[str, str]] | None = None
         self.journal: UndoJournal | None = None
 
-    def why_not(self) -> str | None:
+    def unsupported_reason(self) -> str | None:
         return None
 
     def decode(self, parameters: Mapping[str, Any]) -> Parameters:
-        return read(OneShotParameters if self.kind == "oneShot" else FaultParameters, parameters)
+        return parse_model_or_raise(OneShotParameters if self.kind == "oneShot" else FaultParameters, parameters)
 
     def resolve(self, parameters: Parameters, node: NodeContext) -> tuple[str, ...]:
         return ("thing:one",)
 
-    def foretell(self, parameters: Parameters, target: str) -> str | None:
+    def dry_run(self, parameters: Parameters, target: str) -> str | None:
         return None
 
-    def undo_steps(self, key: str, target: str) -> list[Step]:
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         return []
 
     async def inject(self, key: str, target: str, parameters: Parameters, seed: int, lease_end: float) -> None:
@@ -89,13 +89,13 @@ class Recording:
         self.renewed.append(lease_end)
         self.changed.set()
 
-    async def lost(self) -> Lost:
+    async def ended_early(self) -> EndedInjections:
         return self.gone
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         return {"touched": 1}
 
-    async def away(self, key: str) -> bool:
+    async def has_targets_down(self, key: str) -> bool:
         return self.gone_until > CLOCK.boot()
 
     async def observe(self) -> list[tuple[str, str]] | None:
@@ -125,7 +125,7 @@ class Bench:
             fault.journal = self.journal
         self.reaper = Reaper()
         self.executor = FaultExecutor(
-            Host(proxy=InMemoryProxy(CLOCK), data_dir=folder),
+            Host(proxy=FakeDataPlane(CLOCK), data_dir=folder),
             node="a",
             clock=CLOCK,
             reaper=self.reaper,
@@ -138,7 +138,7 @@ class Bench:
 
     async def trouble(self) -> None:
         """Until there is some. The executor tells of other things in the same way."""
-        while not self.executor.troubles():
+        while not self.executor.early_end_reasons():
             self.troubled.clear()
             await self.troubled.wait()
 
@@ -174,7 +174,7 @@ def test_the_beats_of_the_same_seed_are_the_same() -> None:
     first, again, other = (list(itertools.islice(beats(every, seed) or (), 500)) for seed in (3, 3, 4))
     assert first == again != other
     assert first[0] == (0.0, 0.0)
-    assert 8 < sum(beat.wait for beat in first) / 499 < 12
+    assert 8 < sum(beat.delay for beat in first) / 499 < 12
     delayed = Pulse(active_seconds=1, dormant_seconds=2, initial_delay_seconds=3)
     assert list(itertools.islice(beats(delayed, 1) or (), 3)) == [(3, 1), (2, 1), (2, 1)]
     assert beats(None, 1) is None
@@ -192,7 +192,7 @@ async def test_a_pulse_comes_and_goes_under_one_record(bench: Bench) -> None:
     assert fault.calls == ["inject", "revert", "inject", "revert", "inject"]
     assert fault.locked == [True] * 3
     assert list(bench.journal.records()) == [RUN]
-    assert bench.executor.unfinished() == {RUN}
+    assert bench.executor.unfinished_runs() == {RUN}
     revert = await bench.executor.revert(RUN)
     assert revert.ok
     assert revert.effects == ({"touched": 6},)
@@ -235,11 +235,11 @@ async def test_a_pulse_that_cannot_come_on_again_is_told(bench: Bench) -> None:
     fault.fails = True
     async with asyncio.timeout(SOON):
         await bench.trouble()
-    assert "it broke" in bench.executor.troubles()[RUN]
+    assert "it broke" in bench.executor.early_end_reasons()[RUN]
     assert (await bench.executor.revert(RUN)).ok
     assert fault.calls[-1] == "revert"
     await bench.executor.forget(RUN)
-    assert not bench.executor.troubles()
+    assert not bench.executor.early_end_reasons()
 
 
 async def test_a_fault_that_went_off_amid_its_run_is_told_and_not_put_on_again(bench: Bench) -> None:
@@ -248,7 +248,7 @@ async def test_a_fault_that_went_off_amid_its_run_is_told_and_not_put_on_again(b
     async with asyncio.timeout(SOON):
         await bench.trouble()
     expected = "continuous ended by itself during its run: somebody killed it (thing:one)"
-    assert bench.executor.troubles() == {RUN: expected}
+    assert bench.executor.early_end_reasons() == {RUN: expected}
     assert (await bench.executor.revert(RUN)).ok
     assert fault.calls == ["inject", "revert"]
 
@@ -257,8 +257,8 @@ async def test_a_pulse_that_is_off_has_not_gone_off_by_itself(bench: Bench) -> N
     fault = await bench.start("continuous", pulse=pulse(0.1, 60.0))
     await fault.called(2)
     fault.gone = {(f"{RUN}#0", "thing:one"): "it is not there"}
-    await asyncio.sleep(2 * limits.LOST_LOOK)
-    assert not bench.executor.troubles()
+    await asyncio.sleep(2 * limits.FAULT_MONITOR_INTERVAL)
+    assert not bench.executor.early_end_reasons()
 
 
 async def test_what_holds_a_deadline_is_told_of_a_later_one(bench: Bench) -> None:
@@ -289,7 +289,7 @@ async def test_a_one_shot_fault_is_done_once_and_known_as_done(bench: Bench) -> 
     assert (await bench.executor.revert(RUN)).effects == ({"touched": 2},)
     assert (await bench.executor.revert(RUN)).effects == ({"touched": 2},)
     assert fault.calls == ["inject", "revert"]
-    assert bench.executor.happened() == {RUN: True}
+    assert bench.executor.one_shot_outcomes() == {RUN: True}
 
 
 async def ended(bench: Bench) -> Recording:
@@ -297,9 +297,9 @@ async def ended(bench: Bench) -> Recording:
     bench.faults["oneShot"].gone_until = float("inf")
     fault = await bench.start("oneShot")
     async with asyncio.timeout(SOON):
-        while (await bench.executor.inventory())[0].effect.get(AWAY, 0) < 100:  # noqa: ASYNC110 - it only counts
+        while (await bench.executor.inventory())[0].effect.get(AWAY_MS_COUNTER, 0) < 100:  # noqa: ASYNC110 - it only counts
             await asyncio.sleep(0.01)
-    assert not bench.executor.troubles()
+    assert not bench.executor.early_end_reasons()
     return fault
 
 
@@ -309,22 +309,22 @@ async def test_a_one_shot_run_is_over_once_its_target_serves_again(bench: Bench)
     async with asyncio.timeout(SOON):
         await bench.trouble()
     passed = 1000 * (CLOCK.boot() - began)
-    assert bench.executor.troubles() == {RUN: reasons.BACK}
+    assert bench.executor.early_end_reasons() == {RUN: reasons.TARGET_RECOVERED}
     (effect,) = (await bench.executor.revert(RUN)).effects
-    assert 100 <= effect.pop(AWAY) <= passed
+    assert 100 <= effect.pop(AWAY_MS_COUNTER) <= passed
     assert effect == {"touched": 2}
 
 
 async def test_one_that_is_ended_early_says_how_long_its_target_was_away_until_then(bench: Bench) -> None:
     await ended(bench)
-    assert (await bench.executor.revert(RUN)).effects[0][AWAY] >= 100
+    assert (await bench.executor.revert(RUN)).effects[0][AWAY_MS_COUNTER] >= 100
 
 
 async def test_a_one_shot_fault_whose_end_was_not_written_down_may_have_happened(bench: Bench) -> None:
     fault = await bench.start("oneShot")
     with bench.journal.lock(SOON):
-        assert undo_open(bench.journal) == {}
-    await until(lambda: bench.executor.happened() == {RUN: False})
+        assert undo_open_records(bench.journal) == {}
+    await until(lambda: bench.executor.one_shot_outcomes() == {RUN: False})
     assert fault.calls == ["inject"]
 
 
@@ -333,7 +333,7 @@ async def test_a_one_shot_fault_that_was_given_up_before_the_act_did_not_happen(
     step = ResolvedStep("s", "oneShot", (ResolvedFault("oneShot", {}, True),), 60.0)
     with pytest.raises(Refused):
         await bench.executor.start(RUN, step, ("thing:one",), 7, lambda: next(answers, refuse)())
-    assert bench.executor.happened() == {}
+    assert bench.executor.one_shot_outcomes() == {}
     assert bench.faults["oneShot"].calls == []
 
 
@@ -358,13 +358,13 @@ async def test_the_reaper_counts_what_was_done_before_main_was_killed(
     fault = await bench.start(kind, **rhythm)
     await fault.called(6)
     async with asyncio.timeout(SOON):
-        while not (bench.journal.try_lock() and bench.journal.past(RUN) == counted(fault)):
-            if bench.journal.held:
+        while not (bench.journal.try_lock() and bench.journal.load_past_effects(RUN) == counted(fault)):
+            if bench.journal.is_locked:
                 bench.journal.unlock()
             await asyncio.sleep(0.01)
-    assert undo_open(bench.journal) == {}
+    assert undo_open_records(bench.journal) == {}
     bench.journal.unlock()
-    await until(lambda: bench.executor.reverted().get(RUN) == counted(fault))
+    await until(lambda: bench.executor.reverted_runs().get(RUN) == counted(fault))
     assert not list(bench.journal.directory.glob("past-*"))
 
 

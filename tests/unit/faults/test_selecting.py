@@ -19,20 +19,20 @@ import pytest
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument, NotFound, Refused
 from raftchaos.faults.processes import containers, pods, selecting
-from raftchaos.faults.processes.containers import belongs, ids_in
+from raftchaos.faults.processes.containers import belongs_to_container, container_ids
 from raftchaos.faults.processes.listening import listening_inodes
-from raftchaos.faults.processes.proc import Handle, Process, process
+from raftchaos.faults.processes.proc import ProcessHandle, ProcessStatus, read_process
 from raftchaos.faults.processes.undo import resume
-from raftchaos.faults.processes.units import within
+from raftchaos.faults.processes.units import is_in_cgroup
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.process_kill import ProcessKillParameters
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 
-NGINX = Process(10, 1, "S", "nginx", ("nginx: master process", "/usr/sbin/nginx"))
-JAVA = Process(11, 2, "S", "java", ("/usr/bin/java", "-jar", "checkout.jar"))
-LONG = Process(12, 3, "S", "a-name-that-is-", ("/opt/a-name-that-is-long", "-x"))
-KERNEL = Process(2, 0, "S", "kthreadd", (), kernel=True)
-EVERYBODY = [Process(1, 0, "S", "init", ("/sbin/init",)), KERNEL, NGINX, JAVA, LONG]
+NGINX = ProcessStatus(10, 1, "S", "nginx", ("nginx: master process", "/usr/sbin/nginx"))
+JAVA = ProcessStatus(11, 2, "S", "java", ("/usr/bin/java", "-jar", "checkout.jar"))
+LONG = ProcessStatus(12, 3, "S", "a-name-that-is-", ("/opt/a-name-that-is-long", "-x"))
+KERNEL = ProcessStatus(2, 0, "S", "kthreadd", (), is_kernel_thread=True)
+EVERYBODY = [ProcessStatus(1, 0, "S", "init", ("/sbin/init",)), KERNEL, NGINX, JAVA, LONG]
 
 
 @pytest.mark.parametrize(
@@ -49,48 +49,48 @@ EVERYBODY = [Process(1, 0, "S", "init", ("/sbin/init",)), KERNEL, NGINX, JAVA, L
     ],
 )
 def test_patterns(name: str | None, command_line: str | None, pids: list[int]) -> None:
-    assert [each.pid for each in selecting.matching(EVERYBODY, name, command_line)] == pids
+    assert [each.pid for each in selecting.filter_by_patterns(EVERYBODY, name, command_line)] == pids
 
 
 def test_a_command_that_was_given_the_pattern_is_not_meant() -> None:
     """`raftchaos fault inject` killed itself, and the shell around it."""
     inject = ("raftchaos", "fault", "inject", "process_kill", "--set", "commandLine=*checkout.jar*")
     around = ("sh", "-c", " ".join(inject))
-    everybody = [*EVERYBODY, Process(20, 4, "S", "sh", around), Process(21, 5, "S", "raftchaos", inject)]
-    assert list(selecting.matching(everybody, None, "*checkout.jar*")) == [JAVA]
-    redis = Process(22, 6, "S", "redis-server", ("/usr/bin/redis-server *:6379",))
-    assert list(selecting.matching([redis], None, "*:6379")) == [redis]
+    everybody = [*EVERYBODY, ProcessStatus(20, 4, "S", "sh", around), ProcessStatus(21, 5, "S", "raftchaos", inject)]
+    assert list(selecting.filter_by_patterns(everybody, None, "*checkout.jar*")) == [JAVA]
+    redis = ProcessStatus(22, 6, "S", "redis-server", ("/usr/bin/redis-server *:6379",))
+    assert list(selecting.filter_by_patterns([redis], None, "*:6379")) == [redis]
 
 
 def test_the_guard() -> None:
-    assert selecting.guarded([KERNEL, NGINX], {11}, "x") == [NGINX]
+    assert selecting.check_selection([KERNEL, NGINX], {11}, "x") == [NGINX]
     with pytest.raises(NotFound, match="only threads of the kernel"):
-        selecting.guarded([KERNEL], (), "x")
+        selecting.check_selection([KERNEL], (), "x")
     with pytest.raises(NotFound, match="found no process for x"):
-        selecting.guarded([], (), "x")
+        selecting.check_selection([], (), "x")
     with pytest.raises(Refused, match=r"this peer itself: process 11 \(java\)"):
-        selecting.guarded([NGINX, JAVA], {11}, "x")
+        selecting.check_selection([NGINX, JAVA], {11}, "x")
     with pytest.raises(Refused, match="init"):
-        selecting.guarded(EVERYBODY, (), "x")
+        selecting.check_selection(EVERYBODY, (), "x")
     with pytest.raises(Refused, match="at most 200"):
-        selecting.guarded([Process(pid, 1, "S", "a", ("a",)) for pid in range(300, 501)], (), "x")
+        selecting.check_selection([ProcessStatus(pid, 1, "S", "a", ("a",)) for pid in range(300, 501)], (), "x")
 
 
 def test_targets_fit_and_stay_different() -> None:
-    assert selecting.target("process", "12") == "process:12"
-    long = [selecting.target("processes", "x" * 300 + end) for end in "ab"]
+    assert selecting.make_target_name("process", "12") == "process:12"
+    long = [selecting.make_target_name("processes", "x" * 300 + end) for end in "ab"]
     assert long[0] != long[1]
-    assert all(len(name) == 2 * limits.NAME for name in long)
+    assert all(len(name) == 2 * limits.MAX_NAME_LENGTH for name in long)
 
 
 def test_a_handle_means_one_process_only() -> None:
-    here = process(os.getpid())
+    here = read_process(os.getpid())
     assert here is not None
-    with Handle(here.pid, here.start) as handle:
-        assert handle.send(0)
-    with Handle(here.pid, here.start + 1) as handle:
-        assert not handle.send(0)
-        assert handle.look() is None
+    with ProcessHandle(here.pid, here.start_ticks) as handle:
+        assert handle.send_signal(0)
+    with ProcessHandle(here.pid, here.start_ticks + 1) as handle:
+        assert not handle.send_signal(0)
+        assert handle.read_info() is None
 
 
 # ---- ports
@@ -125,18 +125,18 @@ ID = "a3b4c5d6e7f8" + "0" * 52
     ],
 )
 def test_control_groups_of_containers(groups: str) -> None:
-    assert belongs(groups, ID)
-    assert ids_in(groups) == {ID}
-    assert not belongs(groups, "b" * 64)
+    assert belongs_to_container(groups, ID)
+    assert container_ids(groups) == {ID}
+    assert not belongs_to_container(groups, "b" * 64)
 
 
 def test_control_groups_of_others() -> None:
-    assert belongs("4:memory:/default/web", "web")
-    assert not belongs("0::/user.slice/web-2.scope", "web")
-    assert not belongs("0::/system.slice/webserver.service", "web")
-    assert ids_in("0::/user.slice/" + "f" * 65) == set()
-    assert within("0::/system.slice/a.service/sub", "/system.slice/a.service")
-    assert not within("0::/system.slice/a.service2", "/system.slice/a.service")
+    assert belongs_to_container("4:memory:/default/web", "web")
+    assert not belongs_to_container("0::/user.slice/web-2.scope", "web")
+    assert not belongs_to_container("0::/system.slice/webserver.service", "web")
+    assert container_ids("0::/user.slice/" + "f" * 65) == set()
+    assert is_in_cgroup("0::/system.slice/a.service/sub", "/system.slice/a.service")
+    assert not is_in_cgroup("0::/system.slice/a.service2", "/system.slice/a.service")
 
 
 class Engine(http.server.BaseHTTPRequestHandler):
@@ -173,28 +173,28 @@ def engine(data_dir: Path) -> Iterator[str]:
 
 
 def test_an_engine_is_asked_with_one_read(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert containers.engine_list(engine) == {"web": ID}
-    monkeypatch.setattr(containers, "ENGINES", (engine,))
+    assert containers.list_engine_containers(engine) == {"web": ID}
+    monkeypatch.setattr(containers, "ENGINE_SOCKETS", (engine,))
     groups = {10: f"0::/system.slice/docker-{ID}.scope", 11: "0::/"}
-    monkeypatch.setattr(containers, "groups_of", lambda pid: groups.get(pid))
-    assert containers.processes_in("web", [NGINX, JAVA]) == {10}
+    monkeypatch.setattr(containers, "read_cgroup_file", lambda pid: groups.get(pid))
+    assert containers.container_pids("web", [NGINX, JAVA]) == {10}
     with pytest.raises(NotFound, match="no process of a container db"):
-        containers.processes_in("db", [NGINX, JAVA])
+        containers.container_pids("db", [NGINX, JAVA])
 
 
 def test_an_id_needs_no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(containers, "ENGINES", ())
-    monkeypatch.setattr(containers, "groups_of", lambda pid: f"0::/docker/{ID}" if pid == 11 else "0::/")
-    assert containers.processes_in(ID[:12], [NGINX, JAVA]) == {11}
+    monkeypatch.setattr(containers, "ENGINE_SOCKETS", ())
+    monkeypatch.setattr(containers, "read_cgroup_file", lambda pid: f"0::/docker/{ID}" if pid == 11 else "0::/")
+    assert containers.container_pids(ID[:12], [NGINX, JAVA]) == {11}
     with pytest.raises(Refused, match="has no Docker or Podman"):
-        containers.processes_in("web", [NGINX, JAVA])
+        containers.container_pids("web", [NGINX, JAVA])
 
 
 def test_an_engine_that_answers_nonsense() -> None:
     with pytest.raises(ValueError, match="not a list of containers"):
-        containers.of_engine([{"Names": ["/web"]}])
+        containers.parse_container_list([{"Names": ["/web"]}])
     with pytest.raises(ValueError, match="not a list of containers"):
-        containers.of_engine([1])
+        containers.parse_container_list([1])
 
 
 # ---- pods
@@ -216,20 +216,20 @@ SLICE = f"kubepods-burstable-pod{UID.replace('-', '_')}.slice"
     ],
 )
 def test_the_control_groups_of_a_pod(groups: str) -> None:
-    assert pods.pod_of(groups) == UID
+    assert pods.parse_pod_uid(groups) == UID
 
 
 @pytest.mark.parametrize("groups", ["", "0::/", f"0::/docker-{ID}.scope", f"0::/pod{UID}0/x", "0::/podman/x"])
 def test_other_control_groups_are_of_no_pod(groups: str) -> None:
-    assert pods.pod_of(groups) is None
+    assert pods.parse_pod_uid(groups) is None
 
 
 def test_the_kubelets_mounts_name_the_container() -> None:
     mount = f"9 8 254:1 /var/lib/kubelet/pods/{UID}/containers/web/4f2a /dev/termination-log rw - ext4 /dev/vda1 rw"
     volume = f"7 8 254:1 /var/lib/kubelet/pods/{UID}/volumes/kubernetes.io~empty-dir/a /a rw - ext4 /dev/vda1 rw"
-    assert pods.container_of(f"{volume}\n{mount}\n", UID) == "web"
-    assert pods.container_of(volume, UID) is None
-    assert pods.container_of(mount, ID[:8]) is None
+    assert pods.parse_container_name(f"{volume}\n{mount}\n", UID) == "web"
+    assert pods.parse_container_name(volume, UID) is None
+    assert pods.parse_container_name(mount, ID[:8]) is None
 
 
 # ---- documents
@@ -238,7 +238,7 @@ def test_the_kubelets_mounts_name_the_container() -> None:
 def bad(name: str, /, **parameters: object) -> str:
     """What is said about parameters that are not good."""
     with pytest.raises(InvalidDocument) as told:
-        read(FAULTS[name].parameters, parameters)
+        parse_model_or_raise(FAULTS[name].parameters, parameters)
     return "; ".join(
         f"{problem['found']}, expected {problem['expected']}" for problem in told.value.details["problems"]
     )
@@ -272,19 +272,19 @@ def test_bad_parameters_are_told() -> None:
 
 
 def test_good_parameters_are_complete() -> None:
-    kill = read(ProcessKillParameters, {"name": "x", "signal": "HUP", "port": 80})
+    kill = parse_model_or_raise(ProcessKillParameters, {"name": "x", "signal": "HUP", "port": 80})
     assert kill.signal == "SIGHUP"
-    assert kill.text() == "name=x,port=80"
+    assert kill.label() == "name=x,port=80"
     for name, fault in FAULTS.items():
         if fault.parameters.__module__.endswith(f".{name}"):
-            assert read(fault.parameters, fault.example).complete() is not None
+            assert parse_model_or_raise(fault.parameters, fault.example).to_document() is not None
 
 
 def test_a_pid_file_that_is_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
     """Opening one waits for a writer, and the thread that waits is lost for taking faults back."""
     os.mkfifo(tmp_path / "pid")
     with pytest.raises(Refused, match="it is not a regular file"):
-        selecting.pid_in(str(tmp_path / "pid"))
+        selecting.read_pid_file(str(tmp_path / "pid"))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to others")
@@ -292,22 +292,22 @@ def test_a_pid_file_of_a_user_names_only_what_that_user_may_signal(tmp_path: Pat
     (tmp_path / "run").mkdir()
     file = tmp_path / "run" / "pid"
     file.write_text(str(os.getpid()))
-    assert selecting.pid_in(str(file)) == os.getpid()
+    assert selecting.read_pid_file(str(file)) == os.getpid()
     os.chown(file, 65534, 65534)
     with pytest.raises(Refused, match="names a process of the user 0, and another user can change it"):
-        selecting.pid_in(str(file))
+        selecting.read_pid_file(str(file))
     with subprocess.Popen(["sleep", "60"], user=65534) as other:
         file.write_text(str(other.pid))
-        assert selecting.pid_in(str(file)) == other.pid
+        assert selecting.read_pid_file(str(file)) == other.pid
         os.chown(file, 0, 0)
         os.chown(file.parent, 65534, 65534)  # written before the service became another user
-        assert selecting.pid_in(str(file)) == other.pid
+        assert selecting.read_pid_file(str(file)) == other.pid
         file.unlink()
         (tmp_path / "init").write_text("1")
         file.symlink_to(tmp_path / "init")
         os.lchown(file, 65534, 65534)
         with pytest.raises(Refused, match="names a process of the user 0"):
-            selecting.pid_in(str(file))
+            selecting.read_pid_file(str(file))
         other.kill()
 
 
@@ -327,10 +327,10 @@ def test_a_process_that_has_not_taken_its_sigstop_yet_goes_on_too() -> None:
     with subprocess.Popen([sys.executable, "-c", WAITS], stdout=subprocess.PIPE) as started:
         assert started.stdout is not None
         assert started.stdout.readline() == b"waits\n"
-        found = process(started.pid)
+        found = read_process(started.pid)
         assert found is not None
         os.kill(started.pid, signal.SIGSTOP)
-        resume({"pid": started.pid, "start": found.start})
+        resume({"pid": started.pid, "start": found.start_ticks})
         try:
             assert started.stdout.readline() == b"goes on\n"
         finally:

@@ -8,7 +8,7 @@ import sys
 import threading
 from collections.abc import Sequence
 
-from raftchaos.faults.threads import Together
+from raftchaos.faults.threads import Batcher
 
 
 def test_what_is_asked_for_meanwhile_is_done_in_one_go() -> None:
@@ -22,10 +22,10 @@ def test_what_is_asked_for_meanwhile_is_done_in_one_go() -> None:
         return [ValueError("three") if part == 3 else part * 2 for part in parts]
 
     async def ask() -> list[int | BaseException]:
-        together = Together(work)
-        first = asyncio.create_task(together.do(1))
+        together = Batcher(work)
+        first = asyncio.create_task(together.submit(1))
         await asyncio.to_thread(began.wait, 20)
-        others = [asyncio.create_task(together.do(part)) for part in (2, 3, 4)]
+        others = [asyncio.create_task(together.submit(part)) for part in (2, 3, 4)]
         await asyncio.sleep(0)
         go_on.set()
         return await asyncio.gather(first, *others, return_exceptions=True)

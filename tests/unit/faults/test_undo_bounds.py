@@ -8,15 +8,15 @@ import pytest
 
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.faults import undo_journal
-from tests.support.faults.executor_driver import STEP, Bench, NoSocket
+from tests.support.faults.executor_driver import STEP, ExecutorDriver, PlaceholderSocket
 
 
 async def test_it_is_compacted_while_runs_come_and_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(undo_journal, "_COMPACT_BYTES", 8 * 1024)
-    monkeypatch.setattr(undo_journal, "DONE_KEPT", 10)
-    bench = Bench(tmp_path)
+    monkeypatch.setattr(undo_journal, "_MIN_COMPACTION_BYTES", 8 * 1024)
+    monkeypatch.setattr(undo_journal, "MAX_DONE_RECORDS", 10)
+    bench = ExecutorDriver(tmp_path)
     for name in bench.names:
-        await bench.proxy.add_proxy(ProxySpec(name, "127.0.0.1:1", "127.0.0.1:2"), NoSocket())
+        await bench.proxy.add_proxy(ProxySpec(name, "127.0.0.1:1", "127.0.0.1:2"), PlaceholderSocket())
     sizes, written, before = [], 0, 0
     for number in range(150):
         run = f"t{number}/1/0/a/1"

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from raftchaos.errors import DataCorrupt
 from raftchaos.faults import undo_records
-from raftchaos.faults.undo_journal import DONE_KEPT, LockTimeout, UndoJournal
+from raftchaos.faults.undo_journal import MAX_DONE_RECORDS, LockTimeoutError, UndoJournal
 from raftchaos.faults.undo_records import UndoRecord
 
 PLAN = [{"do": "proxy.revert", "socket": "/x/proxy.sock", "key": "t/1/0/a/1#0@web", "fault": 0}]
@@ -62,7 +62,7 @@ def test_the_lock_keeps_others_out_until_it_is_given_back(tmp_path: Path) -> Non
     mine, other = UndoJournal(tmp_path), UndoJournal(tmp_path)
     with mine.lock(1):
         assert not other.try_lock()
-        with pytest.raises(LockTimeout), other.lock(0.05):
+        with pytest.raises(LockTimeoutError), other.lock(0.05):
             pass
     assert other.try_lock()
 
@@ -81,8 +81,8 @@ def test_the_epoch_is_raised_under_the_lock_and_seen_by_others(tmp_path: Path) -
     mine, other = UndoJournal(tmp_path), UndoJournal(tmp_path)
     assert other.epoch == 0
     with mine.lock(1):
-        assert mine.raise_epoch() == 1
-        assert mine.raise_epoch() == 2
+        assert mine.increment_epoch() == 1
+        assert mine.increment_epoch() == 2
     assert other.epoch == 2
 
 
@@ -131,7 +131,7 @@ def test_every_flipped_bit_before_the_last_record_is_found(tmp_path: Path) -> No
     filled(tmp_path)
     file = tmp_path / "undo" / "journal"
     data = file.read_bytes()
-    last = len(undo_records.done_entry("t/1/0/a/1", ({"touched": 3},), "main"))
+    last = len(undo_records.encode_done_entry("t/1/0/a/1", ({"touched": 3},), "main"))
     for at in range(len(data) - last):
         file.write_bytes(data[:at] + bytes([data[at] ^ 0x10]) + data[at + 1 :])
         with pytest.raises(DataCorrupt, match="journal") as raised:
@@ -142,25 +142,25 @@ def test_every_flipped_bit_before_the_last_record_is_found(tmp_path: Path) -> No
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(data: bytes) -> None:
     with contextlib.suppress(ValueError):
-        undo_records.scan(undo_records.MAGIC + data)
+        undo_records.parse_journal(undo_records.MAGIC + data)
 
 
 def test_a_compaction_keeps_what_is_open_and_the_newest_that_are_done(tmp_path: Path) -> None:
     journal = UndoJournal(tmp_path)
     with journal.lock(1):
         journal.record_open("open/1/0/a/1", "continuous", PLAN)
-        for number in range(DONE_KEPT + 5):
+        for number in range(MAX_DONE_RECORDS + 5):
             journal.record_open(f"done/1/{number}/a/1", "continuous", PLAN)
             journal.mark_done(f"done/1/{number}/a/1", (), "main")
-        journal.compact(forget=[f"done/1/{DONE_KEPT + 4}/a/1"])
+        journal.compact(forget=[f"done/1/{MAX_DONE_RECORDS + 4}/a/1"])
     kept = read(tmp_path)
     assert [record.run for record in journal.open_records()] == ["open/1/0/a/1"]
-    assert len(kept) == 1 + DONE_KEPT
+    assert len(kept) == 1 + MAX_DONE_RECORDS
     assert "done/1/3/a/1" not in kept
-    assert f"done/1/{DONE_KEPT + 4}/a/1" not in kept
+    assert f"done/1/{MAX_DONE_RECORDS + 4}/a/1" not in kept
     with journal.lock(1):
         journal.record_open("after/1/0/a/1", "continuous", PLAN)
-    assert len(read(tmp_path)) == 2 + DONE_KEPT
+    assert len(read(tmp_path)) == 2 + MAX_DONE_RECORDS
 
 
 def test_two_hands_see_each_other_s_records_across_compactions(tmp_path: Path) -> None:
@@ -182,7 +182,7 @@ def test_what_stood_for_a_process_pushes_out_no_run(tmp_path: Path) -> None:
     with journal.lock(1):
         journal.record_open("t/1/0/a/1", "oneShot", PLAN)
         journal.mark_done("t/1/0/a/1", (), "reaper")
-        for number in range(DONE_KEPT + 5):
+        for number in range(MAX_DONE_RECORDS + 5):
             journal.record_open(f"own/{number}", "continuous", PLAN, "7 7")
             if number:
                 journal.mark_done(f"own/{number}", (), "reaper")

@@ -6,15 +6,22 @@ import os
 import socket
 from pathlib import Path
 
-from raftchaos.first_steps.dependencies import MOST, Dependency, Socket, dependencies, processes, sockets
-from raftchaos.first_steps.experiments import read_dependency
+from raftchaos.first_steps.dependencies import (
+    MAX_SUGGESTIONS,
+    Dependency,
+    Socket,
+    find_socket_owners,
+    rank_dependencies,
+    sockets,
+)
+from raftchaos.first_steps.experiments import parse_dependency
 
 SHOP, NGINX, PROXY, FIREFOX = 10, 11, 12, 13
 NAMES = {SHOP: "shop", NGINX: "nginx", FIREFOX: "firefox"}
 
 
 def found(*sockets: Socket, service: int = 8080) -> list[Dependency]:
-    return dependencies(sockets, service, {SHOP}, NAMES, {PROXY})
+    return rank_dependencies(sockets, service, {SHOP}, NAMES, {PROXY})
 
 
 def test_what_the_service_is_connected_to_comes_first() -> None:
@@ -25,7 +32,7 @@ def test_what_the_service_is_connected_to_comes_first() -> None:
         Socket(("10.0.0.2", 40001), ("10.0.0.7", 6379), NGINX),
         Socket(("10.0.0.2", 40002), ("10.0.0.8", 8081), None),
     ) == [
-        Dependency("127.0.0.1:9001", "", "shop", own=True),
+        Dependency("127.0.0.1:9001", "", "shop", used_by_service=True),
         Dependency("10.0.0.7:6379", "Redis", "nginx"),
         Dependency("127.0.0.1:5432", "PostgreSQL"),  # of another user, with an empty pool
         Dependency("10.0.0.8:8081"),
@@ -35,15 +42,15 @@ def test_what_the_service_is_connected_to_comes_first() -> None:
 def test_a_service_at_an_unusual_port_is_known_by_its_program() -> None:
     names = {SHOP: "python3", 20: "redis-server", 21: "docker-proxy"}
     seen = [Socket(("127.0.0.1", 16399), None, 20), Socket(("127.0.0.1", 16400), None, 21)]
-    assert dependencies(seen, 8080, {SHOP}, names, set()) == [Dependency("127.0.0.1:16399", "Redis")]
+    assert rank_dependencies(seen, 8080, {SHOP}, names, set()) == [Dependency("127.0.0.1:16399", "Redis")]
     own = Path("/proc/self/comm")
     before = own.read_text()
     with socket.create_server(("127.0.0.1", 0)) as listening:
         port = listening.getsockname()[1]
-        assert read_dependency(f"127.0.0.1:{port}")[0] == f"port-{port}"
+        assert parse_dependency(f"127.0.0.1:{port}")[0] == f"port-{port}"
         own.write_text("mongod")
         try:
-            assert read_dependency(f"127.0.0.1:{port}")[0] == "mongodb"
+            assert parse_dependency(f"127.0.0.1:{port}")[0] == "mongodb"
         finally:
             own.write_text(before.strip())
 
@@ -67,8 +74,8 @@ def test_ipv6_is_the_same_machine_but_for_addresses_that_need_an_interface() -> 
         Socket(("2001:db8::2", 40001), ("2001:db8::7", 6379), SHOP),
         Socket(("fe80::2", 40002), ("fe80::7", 6379), SHOP),
     ) == [
-        Dependency("[2001:db8::7]:6379", "Redis", "shop", own=True),
-        Dependency("[::1]:5432", "PostgreSQL", "shop", own=True),
+        Dependency("[2001:db8::7]:6379", "Redis", "shop", used_by_service=True),
+        Dependency("[::1]:5432", "PostgreSQL", "shop", used_by_service=True),
     ]
 
 
@@ -83,7 +90,7 @@ def test_a_proxy_of_ours_is_none_but_what_is_behind_it() -> None:
 
 def test_a_busy_machine_offers_no_endless_list() -> None:
     many = [Socket(("10.0.0.2", 40000), ("10.0.0.7", port), SHOP) for port in range(1, 5000)]
-    assert len(found(*many)) == MOST
+    assert len(found(*many)) == MAX_SUGGESTIONS
 
 
 def test_the_sockets_of_this_machine() -> None:
@@ -96,7 +103,7 @@ def test_the_sockets_of_this_machine() -> None:
     ours = [one for one in seen if one.pid == os.getpid()]
     assert ("127.0.0.1", port) in [one.remote for one in ours]
     assert ("127.0.0.1", port) in [one.local for one in ours]
-    known = processes(ours, port)
-    assert os.getpid() in known.service
+    known = find_socket_owners(ours, port)
+    assert os.getpid() in known.service_pids
     assert known.names[os.getpid()]
-    assert not known.ours
+    assert not known.raftchaos_pids

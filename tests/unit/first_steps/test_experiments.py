@@ -7,8 +7,15 @@ import json
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.first_steps.experiments import Healthy, Proxy, experiments, proxies, read_dependency, read_status
-from raftchaos.first_steps.service import Service, container_behind, reached_from, read_service
+from raftchaos.first_steps.experiments import (
+    HealthCriteria,
+    PlannedProxy,
+    generate_experiments,
+    parse_dependency,
+    parse_status,
+    plan_proxies,
+)
+from raftchaos.first_steps.service import Service, container_address, local_address_for, parse_service_location
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.names import is_name
 
@@ -27,7 +34,7 @@ from raftchaos.model.names import is_name
     ],
 )
 def test_a_dependency_has_a_name(text: str, name: str, address: str) -> None:
-    found = read_dependency(text)
+    found = parse_dependency(text)
     assert found == (name, address)
     assert is_name(f"{name}-100-flapping")
 
@@ -43,7 +50,7 @@ def test_a_dependency_has_a_name(text: str, name: str, address: str) -> None:
 )
 def test_what_is_no_dependency(text: str, told: str) -> None:
     with pytest.raises(UsageError, match=told):
-        read_dependency(text)
+        parse_dependency(text)
 
 
 @pytest.mark.parametrize(
@@ -51,12 +58,12 @@ def test_what_is_no_dependency(text: str, told: str) -> None:
     [
         ("http://shop.example/cart", Service("shop.example", 80, "http://shop.example/cart")),
         ("https://[::1]/", Service("::1", 443, "https://[::1]/")),
-        ("127.0.0.1:8080", Service("127.0.0.1", 8080, "http://127.0.0.1:8080/", guessed=True)),
+        ("127.0.0.1:8080", Service("127.0.0.1", 8080, "http://127.0.0.1:8080/", http_assumed=True)),
         ("shop:8080/cart", Service("shop", 8080, "http://shop:8080/cart")),
     ],
 )
 def test_what_answers_where(text: str, service: Service) -> None:
-    assert read_service(text) == service
+    assert parse_service_location(text) == service
 
 
 @pytest.mark.parametrize(
@@ -65,14 +72,14 @@ def test_what_answers_where(text: str, service: Service) -> None:
 )
 def test_what_is_no_service(text: str, told: str) -> None:
     with pytest.raises(UsageError, match=told):
-        read_service(text)
+        parse_service_location(text)
 
 
 def test_a_status() -> None:
-    assert (read_status("204"), read_status("2XX")) == (204, "2xx")
+    assert (parse_status("204"), parse_status("2XX")) == (204, "2xx")
     for wrong in ("99", "ok", "", "20x"):
         with pytest.raises(UsageError, match="status"):
-            read_status(wrong)
+            parse_status(wrong)
 
 
 def test_proxies_are_easy_to_remember_and_never_in_the_way() -> None:
@@ -82,22 +89,24 @@ def test_proxies_are_easy_to_remember_and_never_in_the_way() -> None:
         ("mongodb", "db:27017"),
         ("redis", "10.0.0.7:6379"),
     ]
-    assert proxies(wanted, "127.0.0.1", {17017}) == [
-        Proxy("redis", "127.0.0.1:16379", "10.0.0.7:6379"),
-        Proxy("redis-2", "127.0.0.1:16380", "10.0.0.8:6379"),
-        Proxy("mongodb", "127.0.0.1:17018", "db:27017"),
+    assert plan_proxies(wanted, "127.0.0.1", {17017}) == [
+        PlannedProxy("redis", "127.0.0.1:16379", "10.0.0.7:6379"),
+        PlannedProxy("redis-2", "127.0.0.1:16380", "10.0.0.8:6379"),
+        PlannedProxy("mongodb", "127.0.0.1:17018", "db:27017"),
     ]
 
 
 def test_a_proxy_that_the_service_uses_stays_where_it_is() -> None:
-    before = [Proxy("redis", "127.0.0.1:19999", "10.0.0.7:6379")]
-    made = proxies([("redis", "10.0.0.8:6379"), ("cache", "10.0.0.7:6379")], "127.0.0.1", {19999}, before)
-    assert made == [Proxy("redis-2", "127.0.0.1:16379", "10.0.0.8:6379"), *before]
+    before = [PlannedProxy("redis", "127.0.0.1:19999", "10.0.0.7:6379")]
+    made = plan_proxies([("redis", "10.0.0.8:6379"), ("cache", "10.0.0.7:6379")], "127.0.0.1", {19999}, before)
+    assert made == [PlannedProxy("redis-2", "127.0.0.1:16379", "10.0.0.8:6379"), *before]
 
 
-@pytest.mark.parametrize("service", [read_service("http://shop/cart?a=b#c"), Service("::1", 50051, "")])
+@pytest.mark.parametrize("service", [parse_service_location("http://shop/cart?a=b#c"), Service("::1", 50051, "")])
 def test_the_experiments_are_valid(service: Service) -> None:
-    made = experiments(service, Healthy(200, 1500), "node-1", [Proxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")])
+    made = generate_experiments(
+        service, HealthCriteria(200, 1500), "node-1", [PlannedProxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")]
+    )
     assert list(made) == ["redis-slow", "redis-hangs", "redis-down", "redis-flapping"]
     for name, document in made.items():
         (resolved,) = resolve(load_documents(json.dumps(document), name))
@@ -114,15 +123,15 @@ def test_a_container_is_found_by_the_proxy_of_docker() -> None:
         ["nginx: master process"],
         [""],
     ]  # fmt: skip
-    assert container_behind(8080, commands) == "172.18.0.4"
-    assert container_behind(80, commands) == ""
+    assert container_address(8080, commands) == "172.18.0.4"
+    assert container_address(80, commands) == ""
 
 
 def test_a_service_on_this_machine_reaches_proxies_on_loopback() -> None:
     for host in ("127.0.0.1", "::1", "localhost", "name.invalid"):
-        assert reached_from(host, 8080) == "127.0.0.1"
+        assert local_address_for(host, 8080) == "127.0.0.1"
 
 
 def test_a_dependency_that_is_down_keeps_its_port() -> None:
-    made = proxies([("redis", "127.0.0.1:16379"), ("cache", "127.0.0.1:6379")], "127.0.0.1", set())
+    made = plan_proxies([("redis", "127.0.0.1:16379"), ("cache", "127.0.0.1:6379")], "127.0.0.1", set())
     assert [proxy.listen for proxy in made] == ["127.0.0.1:16380", "127.0.0.1:16381"]

@@ -12,7 +12,7 @@ from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.config import PeerSettings
 from raftchaos.faults import needs
-from raftchaos.faults.needs import NEEDS
+from raftchaos.faults.needs import REQUIREMENTS
 from raftchaos.first_steps import machine
 from raftchaos.first_steps.dependencies import sockets
 from raftchaos.first_steps.machine import Check, check_disk, check_machine
@@ -22,7 +22,7 @@ from raftchaos.model.faults import FAULTS
 @pytest.fixture(autouse=True)
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The probes of the faults have tests of their own."""
-    monkeypatch.setattr(needs, "lacks", lambda name: None)
+    monkeypatch.setattr(needs, "check_requirement", lambda name: None)
     monkeypatch.setattr(machine, "sockets", list)
 
 
@@ -36,7 +36,7 @@ def test_a_peer_can_run_where_the_tests_do(tmp_path: Path) -> None:
     checks = found(tmp_path)
     lacking = {one.name for one in checks.values() if one.state != "ok"}
     assert lacking <= {"clock", "sandbox"}  # nobody keeps the clock of every machine, and not everybody is root
-    assert NEEDS.keys() < checks.keys()
+    assert REQUIREMENTS.keys() < checks.keys()
 
 
 def test_a_port_that_another_program_has_is_told_with_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,7 +54,7 @@ def test_a_data_directory_that_cannot_be_used(tmp_path: Path, monkeypatch: pytes
     assert "chmod 700" in check_disk(tmp_path).fix
     tmp_path.chmod(0o700)
     assert check_disk(tmp_path / "not" / "there").state == "ok"
-    monkeypatch.setattr(limits, "DISK_FREE", 2**80)
+    monkeypatch.setattr(limits, "MIN_FREE_DISK_BYTES", 2**80)
     full = check_disk(tmp_path / "new")
     assert (full.state, "free on the disk" in full.found) == ("failed", True)
 
@@ -70,15 +70,17 @@ def test_what_is_missing_is_told_once_with_all_faults_that_need_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lacking = {"nftables": "nft is not installed", "systemd": "no systemd", "cgroup2": "v1", "ioController": "v1"}
-    monkeypatch.setattr(needs, "lacks", lacking.get)
+    monkeypatch.setattr(needs, "check_requirement", lacking.get)
     checks = found(tmp_path)
     users = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
-    assert checks["nftables"] == Check("nftables", "limited", "nft is not installed", users, NEEDS["nftables"].how)
+    assert checks["nftables"] == Check(
+        "nftables", "limited", "nft is not installed", users, REQUIREMENTS["nftables"].remedy
+    )
     assert checks["systemd"].affects == ("process_restart of a unit",)
     assert "disk_throttle" in checks["cgroup2"].affects
     assert "ioController" not in checks
 
 
 def test_every_need_says_what_it_is_for() -> None:
-    for name, need in NEEDS.items():
-        assert need.serves or any(name in fault.needs for fault in FAULTS.values())
+    for name, need in REQUIREMENTS.items():
+        assert need.also_needed_for or any(name in fault.needs for fault in FAULTS.values())

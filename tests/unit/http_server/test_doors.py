@@ -15,14 +15,14 @@ from raftchaos import limits
 from raftchaos.client import Client, Credentials
 from raftchaos.clock import SystemClock
 from raftchaos.console.server import ConsoleServer
-from raftchaos.http_server.port import HttpPort
-from raftchaos.operator.admission import Admission
-from raftchaos.operator.bounds import Bounds
+from raftchaos.http_server.port import HttpServer
+from raftchaos.operator.admission import AdmissionWebhook
+from raftchaos.operator.bounds import OperatorPolicy
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.port import serving
-from raftchaos.operator.registration import Registration
-from raftchaos.operator.rights import Rights
-from raftchaos.operator.troubles import Troubles
+from raftchaos.operator.port import serve_https
+from raftchaos.operator.registration import WebhookRegistrar
+from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.troubles import DeduplicatingErrorLog
 from tests.support.api.secured_peer import secured_peer
 from tests.support.toxiproxy_api import ToxiproxyApiDriver
 from tests.support.webhook_registry import FakeWebhookRegistry
@@ -34,17 +34,17 @@ OPEN = {"/healthz", "/readyz", "/metrics", "/", "/console/{file}"}
 @pytest.fixture(params=["peer", "console", "toxiproxy", "operator"])
 async def door(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[tuple[HttpPort, int, bool, str]]:
+) -> AsyncIterator[tuple[HttpServer, int, bool, str]]:
     """A port, its number, whether it speaks TLS, and how a stranger calls it."""
     opened = []
-    listen = HttpPort.listen
+    listen = HttpServer.listen
 
-    async def noted(self: HttpPort, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
+    async def noted(self: HttpServer, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         number = await listen(self, host, port, tls)
         opened.append((self, number, tls is not None))
         return number
 
-    monkeypatch.setattr(HttpPort, "listen", noted)
+    monkeypatch.setattr(HttpServer, "listen", noted)
     async with AsyncExitStack() as stack:
         if request.param == "toxiproxy":
             api = ToxiproxyApiDriver(tmp_path)
@@ -52,11 +52,11 @@ async def door(
             stack.push_async_callback(api.server.stop)
         elif request.param == "operator":
             server, clock = FakeWebhookRegistry(), SystemClock()
-            registration = Registration(server, clock, Troubles(), None)
-            await registration.look()
-            admission = Admission(server, Bounds(), Rights(server, []), clock)
+            registration = WebhookRegistrar(server, clock, DeduplicatingErrorLog(), None)
+            await registration.refresh()
+            admission = AdmissionWebhook(server, OperatorPolicy(), ExperimentAuthorizer(server, []), clock)
             await stack.enter_async_context(
-                serving("127.0.0.1:0", registration, admission, OperatorMetrics(), lambda: True)
+                serve_https("127.0.0.1:0", registration, admission, OperatorMetrics(), lambda: True)
             )
         else:
             peer = await stack.enter_async_context(secured_peer(tmp_path))
@@ -69,7 +69,7 @@ async def door(
         )  # there nobody has a name
 
 
-async def test_no_body_of_a_stranger_is_read_before_he_is_refused(door: tuple[HttpPort, int, bool, str]) -> None:
+async def test_no_body_of_a_stranger_is_read_before_he_is_refused(door: tuple[HttpServer, int, bool, str]) -> None:
     """It does not come, so whoever reads it waits. Where strangers say who they are, it is at least not expanded."""
     port, number, tls, host = door
     trusting = ssl.create_default_context()
@@ -83,7 +83,7 @@ async def test_no_body_of_a_stranger_is_read_before_he_is_refused(door: tuple[Ht
             told += "\r\nContent-Encoding: gzip"
         reader, writer = await asyncio.open_connection("127.0.0.1", number, ssl=trusting if tls else None)
         writer.write(f"{asked} HTTP/1.1\r\n{told}\r\n\r\n".encode())
-        async with asyncio.timeout(limits.HTTP_BODY_TIME / 2):
+        async with asyncio.timeout(limits.HTTP_BODY_TIMEOUT / 2):
             status = int((await reader.readline()).split()[1])
         writer.transport.abort()
         refused = (400,) if asked in PROVING else (401, 403, 429)

@@ -17,9 +17,9 @@ from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.http_server import port as api_port
-from raftchaos.http_server.port import HttpPort
-from raftchaos.identity.certificates import Authority
-from raftchaos.identity.tls import Contexts, client_context
+from raftchaos.http_server.port import HttpServer
+from raftchaos.identity.certificates import CertificateAuthority
+from raftchaos.identity.tls import PeerTlsContexts, client_context
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 from tests.support.waiting import connections_finish_closing
 
@@ -35,7 +35,7 @@ class World:
 
     def __init__(self, kind: str, folder: Path) -> None:
         self.kind, self.folder = kind, folder
-        self.port = HttpPort(self._remember)
+        self.port = HttpServer(self._remember)
         self.port.router.add_get("/{what}", self._answer)
         self.server_tls: ssl.SSLContext | None = None
         self.client_tls: ssl.SSLContext | None = None
@@ -46,7 +46,7 @@ class World:
         self, request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
         if request.path == "/mine":
-            self.port.remember(request, "bob")
+            self.port.mark_authenticated(request, "bob")
         return await handler(request)
 
     async def _answer(self, request: web.Request) -> web.Response:
@@ -54,11 +54,11 @@ class World:
 
     async def start(self) -> None:
         if self.kind == LOCAL:
-            await self.port.listen_local(self.folder / "api.sock")
+            await self.port.listen_unix(self.folder / "api.sock")
             return
         if self.kind == TLS:
-            authorities, chain = peer_files(self.folder / "peer", Authority.create(CLUSTER), "node-1")
-            self.server_tls, self.client_tls = Contexts(authorities, chain).api, client_context(authorities)
+            authorities, chain = peer_files(self.folder / "peer", CertificateAuthority.create(CLUSTER), "node-1")
+            self.server_tls, self.client_tls = PeerTlsContexts(authorities, chain).api, client_context(authorities)
         self.number = await self.port.listen("127.0.0.1", 0, self.server_tls)
 
     def socket(self) -> socket.socket:
@@ -95,8 +95,8 @@ def runner(request: pytest.FixtureRequest) -> Iterator[asyncio.Runner]:
 
 @pytest.fixture(params=[PLAIN, TLS, LOCAL])
 def world(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS", MOST)
-    monkeypatch.setattr(api_port, "HANDSHAKES", MOST)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", MOST)
+    monkeypatch.setattr(api_port, "MAX_TLS_HANDSHAKES", MOST)
     return World(request.param, tmp_path)
 
 
@@ -173,14 +173,14 @@ async def _newcomers(world: World) -> None:
 def test_a_newcomer_is_not_the_first_to_go_when_callers_hold_all_places(
     runner: asyncio.Runner, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS", MANY)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", MANY)
     runner.run(_newcomers(world))
 
 
 def test_a_port_leaves_file_descriptors_for_the_rest_of_the_peer(
     runner: asyncio.Runner, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS", 1000)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 1000)
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (8 * MOST, 8 * MOST))
     runner.run(_burst(world))
 
@@ -217,8 +217,8 @@ async def _renewed(world: World) -> None:
 def test_callers_get_in_while_strangers_keep_coming_back(
     runner: asyncio.Runner, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS", MANY)
-    monkeypatch.setattr(api_port, "HANDSHAKES", MANY // 2)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", MANY)
+    monkeypatch.setattr(api_port, "MAX_TLS_HANDSHAKES", MANY // 2)
     runner.run(_renewed(world))
 
 

@@ -16,10 +16,10 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.planning import preview
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge
-from raftchaos.http_server.reading import Reader, checked
+from raftchaos.http_server.reading import ValidatorPool, check_text
 from raftchaos.model.api.tasks import PreviewAnswer
 from raftchaos.model.faults import FAULTS
-from tests.support.core.state_machine_driver import World, orchestration, step
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 
 def experiment(probes: int, pattern: str) -> dict[str, Any]:
@@ -38,12 +38,12 @@ ENDLESS = experiment(1_500, r"\pL{100}")
 
 
 async def test_a_document_is_read_by_another_process_or_refused_in_its_words() -> None:
-    reader = Reader()
-    read = await reader.submission("bob", "request", ORDINARY)
+    reader = ValidatorPool()
+    read = await reader.validate_submission("bob", "request", ORDINARY)
     assert read.orchestration.steady_state[0].expect["body"]["matches"] == r"\d+0"
     assert read.schedule is None
     with pytest.raises(InvalidDocument, match="RE2") as caught:
-        await reader.submission("bob", "request", experiment(1, "(?=a)"))
+        await reader.validate_submission("bob", "request", experiment(1, "(?=a)"))
     assert caught.value.details["problems"][0]["path"] == "spec.steadyState[0].expect.body.matches"
 
 
@@ -61,7 +61,7 @@ async def test_who_reads_documents_can_do_nothing_else(
     deed: Callable[..., Any], to: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     with pytest.raises(RaftchaosError, match="its log has the details"):
-        await Reader().read("bob", object, deed, *to)
+        await ValidatorPool().run_in_worker("bob", object, deed, *to)
     assert "Function not implemented" in caplog.text
 
 
@@ -81,23 +81,25 @@ async def test_all_that_a_document_may_need_is_there_before() -> None:
         [{"name": "s", "scenario": "latency", "when": "1 +"}],
     ):
         text = json.dumps({**document, "spec": {**document["spec"], "steps": some}}) + f"\n---\n{scenario_text}"
-        assert await Reader().text("bob", text) == checked(text)
+        assert await ValidatorPool().validate_text("bob", text) == check_text(text)
 
 
 async def test_who_sends_what_takes_too_long_waits_for_himself(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "READING_TURN", 0.5)
-    reader = Reader()
+    monkeypatch.setattr(limits, "VALIDATION_QUEUE_TIMEOUT", 0.5)
+    reader = ValidatorPool()
     before = psutil.Process().cpu_times().user
-    slow = asyncio.create_task(reader.submission("bob", "request", ENDLESS))
+    slow = asyncio.create_task(reader.validate_submission("bob", "request", ENDLESS))
     await asyncio.sleep(0)
     with pytest.raises(Busy):
-        await reader.submission("bob", "request", ORDINARY)
-    await reader.submission("eve", "request", ORDINARY)
+        await reader.validate_submission("bob", "request", ORDINARY)
+    await reader.validate_submission("eve", "request", ORDINARY)
     assert not slow.done(), "others do not wait"
     with pytest.raises(TooLarge, match="CPU time"):
         await slow
-    assert psutil.Process().cpu_times().user - before < limits.READING_TIME / 2, "it was not this process that worked"
-    await reader.submission("bob", "request", ORDINARY)
+    assert psutil.Process().cpu_times().user - before < limits.VALIDATION_CPU_SECONDS / 2, (
+        "it was not this process that worked"
+    )
+    await reader.validate_submission("bob", "request", ORDINARY)
 
 
 async def test_a_document_that_is_small_only_as_it_is_written_is_refused() -> None:
@@ -108,23 +110,23 @@ async def test_a_document_that_is_small_only_as_it_is_written_is_refused() -> No
     steps = [{"name": f"s{number}", "scenario": "big", "durationSeconds": 1} for number in range(200)]
     document = {**ORDINARY, "spec": {"steps": steps}}
     with pytest.raises(TooLarge, match="expands to"):
-        await Reader().submission("bob", "request", document, [scenario])
+        await ValidatorPool().validate_submission("bob", "request", document, [scenario])
 
 
 async def test_another_process_foretells_what_a_document_would_do(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(3)
+    world = StateMachineDriver(3)
     document = orchestration("sequential", *(step(f"s{number}", 1) for number in range(20)))
-    expected = preview.preview(world.state, document, world.now_ms)
-    monkeypatch.delattr(preview, "preview")  # this process has none
-    told = preview.told(world.state), document, world.now_ms
-    assert await Reader().read("bob", PreviewAnswer, preview.foretell, *told) == expected
+    expected = preview.dry_run(world.state, document, world.now_ms)
+    monkeypatch.delattr(preview, "dry_run")  # this process has none
+    told = preview.pack_dry_run_state(world.state), document, world.now_ms
+    assert await ValidatorPool().run_in_worker("bob", PreviewAnswer, preview.dry_run_from_plain, *told) == expected
     assert sum(len(one.runs) for one in expected.steps) == 60
 
 
 async def test_a_process_that_was_killed_is_replaced() -> None:
-    reader = Reader()
+    reader = ValidatorPool()
     for _ in range(2):
-        await reader.submission("bob", "request", ORDINARY)
+        await reader.validate_submission("bob", "request", ORDINARY)
         for process in psutil.Process().children(recursive=True):
             with contextlib.suppress(psutil.NoSuchProcess):  # the one that has read the document ends by itself
                 process.kill()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.identity.tls_services import check_service_files
+from raftchaos.identity.tls_services import check_upstream_tls_files
 from raftchaos.identity.tls_termination import check_certificate
 
 
@@ -16,8 +16,8 @@ def test_whoever_owns_a_file_cannot_make_proxies_wait(tmp_path: Path) -> None:
     pipe, text = str(tmp_path / "pipe"), tmp_path / "text"
     os.mkfifo(pipe)
     for check, files in (
-        (check_service_files, (pipe, "")),
-        (check_service_files, ("", pipe)),
+        (check_upstream_tls_files, (pipe, "")),
+        (check_upstream_tls_files, ("", pipe)),
         (check_certificate, [pipe] * 2),
     ):
         with pytest.raises(UsageError, match="not a regular file"):
@@ -25,4 +25,4 @@ def test_whoever_owns_a_file_cannot_make_proxies_wait(tmp_path: Path) -> None:
     for content in ("", "none"):
         text.write_text(content)
         with pytest.raises(UsageError, match="not PEM"):
-            check_service_files(str(text), "")
+            check_upstream_tls_files(str(text), "")

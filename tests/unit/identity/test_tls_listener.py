@@ -6,8 +6,8 @@ import asyncio
 import socket
 from pathlib import Path
 
-from raftchaos.identity.certificates import Authority
-from raftchaos.identity.tls import Contexts
+from raftchaos.identity.certificates import CertificateAuthority
+from raftchaos.identity.tls import PeerTlsContexts
 from raftchaos.identity.tls_listener import TlsListener
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
@@ -15,7 +15,7 @@ BURST, MOST = 60, 4
 
 
 async def test_a_burst_of_connections_leaves_no_more_open_than_may_shake_hands(tmp_path: Path) -> None:
-    contexts = Contexts(*peer_files(tmp_path / "peer", Authority.create(CLUSTER), "node-1"))
+    contexts = PeerTlsContexts(*peer_files(tmp_path / "peer", CertificateAuthority.create(CLUSTER), "node-1"))
     refused: list[object] = []
     listener = TlsListener(
         contexts.api,
@@ -33,7 +33,7 @@ async def test_a_burst_of_connections_leaves_no_more_open_than_may_shake_hands(t
     async with asyncio.timeout(10):
         while sum(reader.done() for reader in readers) < BURST - MOST:
             await asyncio.wait([one for one in readers if not one.done()], return_when=asyncio.FIRST_COMPLETED)
-    assert listener.shaking == MOST
+    assert listener.pending_handshakes == MOST
     assert len(refused) == BURST - MOST
     listener.close()
     await listener.wait_closed()

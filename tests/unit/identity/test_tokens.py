@@ -7,12 +7,12 @@ import pytest
 from raftchaos.errors import UsageError
 from raftchaos.identity.tokens import (
     join_token_id,
-    matches,
     new_api_token,
     new_join_token,
-    proves,
-    read_api_token,
-    read_join_token,
+    parse_api_token,
+    parse_join_token,
+    verify_join_proof,
+    verify_secret,
 )
 
 REQUEST = {"name": "node-2", "csr": "…"}
@@ -20,27 +20,27 @@ REQUEST = {"name": "node-2", "csr": "…"}
 
 def test_an_api_token_is_recognised_by_its_hash() -> None:
     token, other = new_api_token(), new_api_token()
-    found = read_api_token(token.text)
+    found = parse_api_token(token.text)
     assert found is not None
     assert found[0] == token.id
-    assert matches(found[1], token.digest)
-    assert not matches(found[1], other.digest)
+    assert verify_secret(found[1], token.digest)
+    assert not verify_secret(found[1], other.digest)
     assert token.text not in repr(token)
     for wrong in ("", "rct_1_2", token.text + "x", token.text.upper(), token.text + "\n"):
-        assert read_api_token(wrong) is None
+        assert parse_api_token(wrong) is None
 
 
 def test_a_join_token_proves_one_request_to_one_server() -> None:
     token = new_join_token("a" * 64)
-    assert read_join_token(f" {token.text}\n") == token
-    assert join_token_id(token.public) == token.id
-    proof = token.prove(b"server", REQUEST)
-    assert proves(token.public, proof, b"server", REQUEST)
-    assert not proves(token.public, proof, b"man in the middle", REQUEST)
-    assert not proves(token.public, proof, b"server", {**REQUEST, "csr": "another"})
-    assert not proves(new_join_token("a" * 64).public, proof, b"server", REQUEST)
-    assert not proves(b"short", proof, b"server", REQUEST)
-    assert not proves(token.public, b"short", b"server", REQUEST)
+    assert parse_join_token(f" {token.text}\n") == token
+    assert join_token_id(token.public_key) == token.id
+    proof = token.sign_request(b"server", REQUEST)
+    assert verify_join_proof(token.public_key, proof, b"server", REQUEST)
+    assert not verify_join_proof(token.public_key, proof, b"man in the middle", REQUEST)
+    assert not verify_join_proof(token.public_key, proof, b"server", {**REQUEST, "csr": "another"})
+    assert not verify_join_proof(new_join_token("a" * 64).public_key, proof, b"server", REQUEST)
+    assert not verify_join_proof(b"short", proof, b"server", REQUEST)
+    assert not verify_join_proof(token.public_key, b"short", b"server", REQUEST)
     assert token.seed.hex() not in repr(token)
 
 
@@ -49,5 +49,5 @@ def test_a_join_token_proves_one_request_to_one_server() -> None:
 )
 def test_what_is_no_join_token_is_not_repeated(text: str) -> None:
     with pytest.raises(UsageError) as error:
-        read_join_token(text)
+        parse_join_token(text)
     assert not text or text not in str(error.value)

@@ -6,11 +6,11 @@ from typing import Any
 
 import yaml
 
-from raftchaos.imports.importing import Imported, import_text
+from raftchaos.imports.importing import ImportResult, import_text
 from raftchaos.model.loading import load_documents
 
 
-def imported(text: str) -> Imported:
+def import_and_validate(text: str) -> ImportResult:
     """Import a text, and check that the resulting experiments can be loaded from YAML."""
     result = import_text(text, "foreign.yaml")
     experiments = [document for document in result.documents if "apiVersion" in document]
@@ -21,7 +21,7 @@ def imported(text: str) -> Imported:
 
 def spec_of(text: str) -> dict[str, Any]:
     """Import a text, and return the spec of its only experiment."""
-    [document] = imported(text).documents
+    [document] = import_and_validate(text).documents
     spec: dict[str, Any] = document["spec"]
     return spec
 

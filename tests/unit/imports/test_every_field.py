@@ -16,10 +16,10 @@ import pytest
 import yaml
 
 from raftchaos.imports import chaos_mesh
-from raftchaos.imports.chaos_machines import busy
+from raftchaos.imports.chaos_machines import translate_cpu_stressor
 from raftchaos.imports.importing import import_text
-from raftchaos.imports.never_matters import NeverMatters
-from raftchaos.model.problems import WHOLE, Path, path_text
+from raftchaos.imports.never_matters import IgnoredField
+from raftchaos.model.problems import ROOT_PATH_TEXT, Path, format_path
 
 _FOLDER = File(__file__).with_name("schemas")
 _UNKNOWN = "unheardOf"
@@ -78,12 +78,12 @@ def _silent(schema: Any) -> list[str]:
     for path, value in _places(schema):
         if any(path[: len(whole)] == whole for whole in lost_whole) or not isinstance(value, _Or | dict):
             continue
-        if (isinstance(value, _Or) and path_text(path) in reported) or _result(schema, path)[0] != usual:
+        if (isinstance(value, _Or) and format_path(path) in reported) or _result(schema, path)[0] != usual:
             continue
-        if isinstance(value, dict) and path_text(path) in reported - {WHOLE}:  # with whatever is in it
+        if isinstance(value, dict) and format_path(path) in reported - {ROOT_PATH_TEXT}:  # with whatever is in it
             lost_whole.append(path)
         else:
-            silent.append(path_text(path if isinstance(value, _Or) else (*path, _UNKNOWN)))
+            silent.append(format_path(path if isinstance(value, _Or) else (*path, _UNKNOWN)))
     return silent
 
 
@@ -99,7 +99,9 @@ def test_every_field_ends_somewhere(schema: Any) -> None:
 
 
 def test_a_field_that_is_taken_and_not_used_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chaos_mesh, busy.__name__, lambda cpu: [("cpu_load", {})][: bool(cpu.take("load"))])
+    monkeypatch.setattr(
+        chaos_mesh, translate_cpu_stressor.__name__, lambda cpu: [("cpu_load", {})][: bool(cpu.take("load"))]
+    )
     schema = {"kind": "StressChaos", "spec": {"stressors": {"cpu": {"load": _Or(10, 20)}}}}
     assert _silent(schema) == ["spec.stressors.cpu.load"]
 
@@ -108,4 +110,4 @@ def test_each_row_of_the_table_is_used() -> None:
     """Else it could excuse a field that nobody has looked at."""
     folder = File(import_text.__code__.co_filename).parent
     code = "".join(file.read_text() for file in folder.glob("*.py"))
-    assert [row for row in NeverMatters.__members__ if f"NeverMatters.{row}" not in code] == []
+    assert [row for row in IgnoredField.__members__ if f"NeverMatters.{row}" not in code] == []

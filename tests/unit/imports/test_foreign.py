@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.imports.importing import import_text
-from raftchaos.imports.units import cron, seconds, size
-from tests.unit.imports.import_helpers import imported
+from raftchaos.imports.units import normalize_cron, parse_seconds, parse_size
+from tests.unit.imports.import_helpers import import_and_validate
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ def test_what_is_no_experiment_is_refused(text: str) -> None:
 
 
 def test_values_that_make_no_sense_there_end_in_no_traceback() -> None:
-    imported("steps: [{name: a, scenario: {name: b, config: {latency: {random_delay_range_ms: [5]}}}}]")
+    import_and_validate("steps: [{name: a, scenario: {name: b, config: {latency: {random_delay_range_ms: [5]}}}}]")
 
 
 @pytest.mark.parametrize("one", ["*long", "{*long : 1}"])
@@ -51,15 +51,15 @@ def test_nothing_of_the_environment_is_read(monkeypatch: pytest.MonkeyPatch) -> 
 def test_json_with_tabs() -> None:
     proxies = [{"name": "redis", "listen": ":26379", "upstream": "redis:6379", "enabled": True}]
     expected = [{"proxies": [{"name": "redis", "listen": ":26379", "upstream": "redis:6379"}]}]
-    assert imported(json.dumps(proxies, indent="\t")).documents == expected
-    assert imported(json.dumps({"version": "1", "proxies": proxies})).documents == expected
-    assert imported(json.dumps({"proxies": {"redis": {**proxies[0], "name": None}}})).documents == expected
+    assert import_and_validate(json.dumps(proxies, indent="\t")).documents == expected
+    assert import_and_validate(json.dumps({"version": "1", "proxies": proxies})).documents == expected
+    assert import_and_validate(json.dumps({"proxies": {"redis": {**proxies[0], "name": None}}})).documents == expected
 
 
 def test_toxics_become_faults() -> None:
     toxic = {"name": "x", "type": "latency", "stream": "upstream", "toxicity": 0.5, "attributes": {"latency": 1000}}
     state = {"redis": {"name": "redis", "listen": "127.0.0.1:1", "upstream": "redis:2", "toxics": [toxic]}}
-    found = imported(json.dumps(state))
+    found = import_and_validate(json.dumps(state))
     [step] = found.documents[0]["spec"]["steps"]
     expected = {"proxy": "redis", "probability": 0.5, "direction": "upstream", "latencyMs": 1000, "jitterMs": 0}
     assert (step["scenario"], step["parameters"]) == ("latency", expected)
@@ -70,7 +70,7 @@ def test_toxics_become_faults() -> None:
     ("text", "expected"), [("1m30s", 90), ("500ms", 0.5), ("-10m", -600), ("@every 2h", 7200), ("30", 30), ("x", None)]
 )
 def test_times(text: str, expected: float | None) -> None:
-    assert seconds(text) == expected
+    assert parse_seconds(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -85,12 +85,12 @@ def test_times(text: str, expected: float | None) -> None:
     ],
 )
 def test_intervals_as_cron_lines(text: str, expected: tuple[str, bool]) -> None:
-    assert cron(text) == expected
+    assert normalize_cron(text) == expected
 
 
 @pytest.mark.parametrize(("text", "expected"), [("256MB", 256_000_000), ("1Gi", 2**30), ("5", 5), ("lots", None)])
 def test_sizes(text: str, expected: int | None) -> None:
-    assert size(text) == expected
+    assert parse_size(text) == expected
 
 
 _VOCABULARY = """

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.unit.imports.import_helpers import faults_of, imported, spec_of
+from tests.unit.imports.import_helpers import faults_of, import_and_validate, spec_of
 
 SHOP = {"namespaces": ["shop"], "labelSelectors": {"app": "web"}}
 WEB = {"namespace": "shop", "selector": {"app": "web"}}
@@ -20,7 +20,7 @@ def _mesh(kind: str, **spec: Any) -> str:
 
 
 def _lost(text: str) -> str:
-    return "\n".join(str(remark) for remark in imported(text).remarks.lost)
+    return "\n".join(str(remark) for remark in import_and_validate(text).remarks.lost)
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_faults_on_nodes_and_on_pods_are_experiments_of_their_own() -> None:
     ]
     spec = {"entry": "all", "templates": templates}
     text = yaml.safe_dump({"apiVersion": "chaos-mesh.org/v1alpha1", "kind": "Workflow", "spec": spec})
-    first, second = imported(text).documents
+    first, second = import_and_validate(text).documents
     assert "targetNodes" not in first["spec"]
     assert second["spec"]["targetNodes"] == {"names": ["w1"]}
     assert second["spec"]["steps"][0]["delayBeforeSeconds"] > 1  # as late as it would begin there
@@ -200,7 +200,7 @@ def test_packets_that_arrive_are_not_late(direction: str, told: bool) -> None:
 @pytest.mark.parametrize("spec", [{"action": "error", "patterns": ["db.shop"]}, {"action": "random"}])
 def test_a_narrower_dns_fault_does_not_become_a_failure_of_every_lookup(spec: dict[str, Any]) -> None:
     text = _mesh("DNSChaos", **spec)
-    assert imported(text).documents == []
+    assert import_and_validate(text).documents == []
     assert "the nearest is dns_failure" in _lost(text)
 
 

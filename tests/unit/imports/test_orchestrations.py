@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.unit.imports.import_helpers import faults_of, imported, spec_of
+from tests.unit.imports.import_helpers import faults_of, import_and_validate, spec_of
 
 
 @pytest.mark.parametrize("snake", [False, True])
@@ -50,7 +50,7 @@ def test_a_percentage_is_no_share(said: dict[str, float], percent: float) -> Non
 def test_a_partition_without_an_other_end_cuts_nothing_off() -> None:
     text = _file({"name": "a", "scenario": "network_partition"})
     assert faults_of(text)[0][1]["hosts"] == "set-the-hosts.invalid"
-    assert "neither pods nor hosts" in next(iter(imported(text).remarks.lost)).text
+    assert "neither pods nor hosts" in next(iter(import_and_validate(text).remarks.lost)).text
 
 
 def test_the_configuration_of_a_mock_server() -> None:

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.imports.import_helpers import imported
+from tests.unit.imports.import_helpers import import_and_validate
 
 _FOLDER = Path(__file__).with_name("published")
 
 
 def _summary(text: str) -> list[str]:
     """A line for each experiment, with its faults and probes, and then how many remarks say what was lost."""
-    found = imported(text)
+    found = import_and_validate(text)
     lines = []
     for document in found.documents:
         spec = document.get("spec", {})

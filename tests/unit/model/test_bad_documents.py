@@ -14,8 +14,8 @@ from raftchaos.errors import InvalidDocument
 from raftchaos.model import yaml_text
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.loading import check_size, load_documents, load_files
-from raftchaos.model.problems import nearest
-from tests.support.documents import one
+from raftchaos.model.problems import closest_match
+from tests.support.documents import resolve_experiment
 
 HEAD = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: test}\n"
 STEP = "spec:\n  steps:\n    - name: one\n      scenario: latency\n"  # its further fields stand on line 8
@@ -149,7 +149,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
     ("deep nesting", HEAD + STEP + "      parameters: {proxy: " + "[" * 40 + "]" * 40 + "}", "spec.steps[0].parameters", 8, "too-large", "more than 32 levels", None),
     ("very deep nesting", "[" * 100_000, "[0][0][0][0]", 1, "too-large", "more than 32 levels", None),
     ("very deep blocks", "- " * 100_000, "[0][0][0][0]", 1, "too-large", "more than 32 levels", None),
-    ("too large", "#" * (limits.DOCUMENT + 1), "(document)", 1, "too-large", "262,145 bytes", None),
+    ("too large", "#" * (limits.MAX_DOCUMENT_BYTES + 1), "(document)", 1, "too-large", "262,145 bytes", None),
     ("unknown fault", SCENARIO + "spec:\n  faults:\n    - type: latancy", "spec.faults[0].type", 6, "unknown-reference", "unknown fault", "latency"),
     ("bad scenario parameter", SCENARIO + "spec: {faults: [{type: latency, parameters: {jitterMs: x}}]}", "spec.faults[0].parameters.jitterMs", 4, "wrong-type", "a number", None),
     ("scenario called like a fault", SCENARIO.replace("slow", "latency") + "spec: {faults: [{type: latency}]}", "metadata.name", 3, "duplicate", "fault type", None),
@@ -213,7 +213,7 @@ def test_a_schedule_that_cannot_be_read(schedule: str, path: str, expected: str)
 def test_the_labels_of_a_resource_change_nothing() -> None:
     """`raftchaos run` takes the file that `kubectl apply` takes."""
     labelled = HEAD.replace("name: test", "name: test, labels: {app: shop}, annotations: {team: payments}") + STEP
-    assert one(labelled) == one(HEAD + STEP)
+    assert resolve_experiment(labelled) == resolve_experiment(HEAD + STEP)
 
 
 def test_unbuilt_fields_are_taken_with_their_defaults() -> None:
@@ -269,7 +269,7 @@ def test_a_file_of_nothing_but_typos_is_cut_short() -> None:
     text = HEAD + STEP + "      parameters:\n" + "".join(f"        latencyM{i}: 1\n" for i in range(10_000))
     with pytest.raises(InvalidDocument) as caught:
         load_documents(text, "test.yaml")
-    assert len(caught.value.details["problems"]) == limits.PROBLEMS_SHOWN
+    assert len(caught.value.details["problems"]) == limits.MAX_PROBLEMS_SHOWN
     assert caught.value.details["count"] > 10_000
     assert "more" in caught.value.message.splitlines()[-1]
     assert len(caught.value.message) < 20_000
@@ -282,11 +282,11 @@ def test_a_message_holds_nothing_that_a_terminal_obeys() -> None:
 
 
 def test_size_is_refused_before_anything_is_read() -> None:
-    check_size(limits.DOCUMENT, "a.yaml")
+    check_size(limits.MAX_DOCUMENT_BYTES, "a.yaml")
     with pytest.raises(InvalidDocument, match=r"a\.yaml:1: \(document\): found 52,428,800 bytes, expected .*262,144"):
         check_size(50 * 1024 * 1024, "a.yaml")
     with pytest.raises(InvalidDocument, match="bytes"):
-        load_documents("é" * (limits.DOCUMENT // 2 + 1), "a.yaml")  # few characters, too many bytes
+        load_documents("é" * (limits.MAX_DOCUMENT_BYTES // 2 + 1), "a.yaml")  # few characters, too many bytes
 
 
 def test_problems_of_several_files_are_told_together() -> None:
@@ -335,6 +335,6 @@ def test_a_limit_with_nothing_after_it_is_refused(field: str) -> None:
 def test_only_the_first_of_many_words_are_compared() -> None:
     """Whoever asks for a task that does not exist must not hold up a peer that has thousands."""
     others = [str(number) for number in range(2_000)]
-    assert nearest("shopp", ["shop", *others]) == "shop"
-    assert nearest("shopp", [*others, "shop"]) is None
-    assert nearest("SHOP", [*others, "shop"]) == "shop"
+    assert closest_match("shopp", ["shop", *others]) == "shop"
+    assert closest_match("shopp", [*others, "shop"]) is None
+    assert closest_match("SHOP", [*others, "shop"]) == "shop"

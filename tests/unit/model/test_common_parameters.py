@@ -6,10 +6,10 @@ import pytest
 from msgspec import convert
 
 from raftchaos.faults.proxy_fault import encode_for_proxy
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.parameters import Every, Pulse
 from raftchaos.model.parameters.common import CommonParameters
-from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.resolved import ResolvedFault
 from raftchaos.records.record import pack, unpack
 
@@ -51,7 +51,7 @@ def test_reading_common_parameters_changes_neither_equality_nor_the_stored_form(
 
 @pytest.mark.parametrize("fault_type", PROXY_FAULTS)
 def test_the_proxy_process_decodes_the_parameters_that_were_accepted(fault_type: str) -> None:
-    entry = declared(fault_type)
-    accepted = read(entry.parameters, entry.example)
-    on_node = read(entry.parameters, accepted.complete())
+    entry = proxy_fault_type(fault_type)
+    accepted = parse_model_or_raise(entry.parameters, entry.example)
+    on_node = parse_model_or_raise(entry.parameters, accepted.to_document())
     assert convert(encode_for_proxy(on_node), entry.parameters) == accepted

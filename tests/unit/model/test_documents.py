@@ -16,14 +16,14 @@ from hypothesis import strategies as st
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.model import yaml_text
-from raftchaos.model.checking import documents_used
+from raftchaos.model.checking import referenced_documents
 from raftchaos.model.documents import ChaosOrchestration, ChaosScenario
 from raftchaos.model.loading import load_documents, load_files, parse_submission, resolve
 from raftchaos.model.problems import Problems
 from raftchaos.model.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, TargetRule, seed_of_name
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.records.record import from_plain, pack, to_plain, unpack
-from tests.support.documents import SHORTEST, one
+from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 SCENARIO = """\
 apiVersion: raftchaos.io/v1
@@ -47,7 +47,7 @@ def orchestration(**spec: Any) -> dict[str, Any]:
 
 
 def test_the_shortest_spec_means_all_nodes_all_proxies_100_ms_60_seconds() -> None:
-    resolved = one(SHORTEST)
+    resolved = resolve_experiment(MINIMAL_DOCUMENT)
     (step,) = resolved.steps
     assert step.faults[0].type == "latency"
     assert step.faults[0].parameters["latencyMs"] == 100
@@ -61,7 +61,7 @@ def test_the_shortest_spec_means_all_nodes_all_proxies_100_ms_60_seconds() -> No
     assert resolved.mode is CoordinationMode.PARALLEL
     assert resolved.targets == TargetRule()
     assert resolved.limits == SafetyLimits()
-    assert resolved.deadline_seconds == limits.DEADLINE_DEFAULT
+    assert resolved.deadline_seconds == limits.DEFAULT_DEADLINE
     assert resolved.on_no_targets is OnNoTargets.FAIL
     assert resolved.seed == seed_of_name("shortest") == 3894701509050598
 
@@ -170,7 +170,7 @@ def test_plain_scalars_follow_yaml_1_2(parser: str, monkeypatch: pytest.MonkeyPa
     )  # fmt: skip
     problems = Problems()
     (document,) = yaml_text.read_yaml(text, "a.yaml", problems)
-    assert problems.found == []
+    assert problems.recorded == []
     assert document.data == {
         "a": ["yes", "no", "on", "off", "y", "1:30", "2001-01-01", "1_000", "5", "true", "=", ".5e", "0b1"],
         "b": [
@@ -187,7 +187,7 @@ def test_plain_scalars_follow_yaml_1_2(parser: str, monkeypatch: pytest.MonkeyPa
 
 def test_bytes_with_a_byte_order_mark_and_several_documents() -> None:
     documents = load_documents(
-        b"\xef\xbb\xbf---\n" + SHORTEST.encode() + b"---\n# nothing\n---\n" + SCENARIO.encode(), "a"
+        b"\xef\xbb\xbf---\n" + MINIMAL_DOCUMENT.encode() + b"---\n# nothing\n---\n" + SCENARIO.encode(), "a"
     )
     assert [(document.kind, document.name) for document in documents] == [
         ("ChaosOrchestration", "shortest"),
@@ -199,10 +199,10 @@ def test_bytes_with_a_byte_order_mark_and_several_documents() -> None:
 
 
 def test_a_step_lays_its_parameters_over_those_of_each_fault_that_knows_them() -> None:
-    text = SHORTEST.replace(
+    text = MINIMAL_DOCUMENT.replace(
         "scenario: latency", "scenario: slow-backend, parameters: {proxy: [a, b], latencyMs: 5, probability: 0.25}"
     )
-    (step,) = one(text + "---\n" + SCENARIO).steps
+    (step,) = resolve_experiment(text + "---\n" + SCENARIO).steps
     assert step.scenario == "slow-backend"
     latency, error = (fault.parameters for fault in step.faults)
     assert latency.items() >= {"latencyMs": 5.0, "jitterMs": 20.0, "probability": 0.25}.items()
@@ -218,33 +218,35 @@ def test_faults_together_mean_the_processes_of_pods_as_each_alone_does() -> None
 
 
 def test_a_step_may_give_the_status_in_the_other_way() -> None:
-    text = SHORTEST.replace("scenario: latency", "scenario: slow-backend, parameters: {statusCodes: [502, 504]}")
-    (step,) = one(text + "---\n" + SCENARIO).steps
+    text = MINIMAL_DOCUMENT.replace(
+        "scenario: latency", "scenario: slow-backend, parameters: {statusCodes: [502, 504]}"
+    )
+    (step,) = resolve_experiment(text + "---\n" + SCENARIO).steps
     parameters = step.faults[1].parameters
     assert (parameters["statusCodes"], parameters["probability"]) == ([502, 504], 0.5)
     assert "statusCode" not in parameters
 
 
 def test_scenarios_of_other_files_are_found_and_take_the_place_of_built_in_ones() -> None:
-    use = SHORTEST.replace("scenario: latency", "scenario: slow-network")
-    assert one(use).steps[0].faults[0].parameters["latencyMs"] == 300
+    use = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-network")
+    assert resolve_experiment(use).steps[0].faults[0].parameters["latencyMs"] == 300
     own = SCENARIO.replace("slow-backend", "slow-network").replace("300", "1")
     (resolved,) = resolve(load_files([("a.yaml", use), ("b.yaml", own)]))
     assert resolved.steps[0].faults[0].parameters["latencyMs"] == 1
 
 
 def test_resolving_without_the_scenario_tells_that_it_is_missing() -> None:
-    use = SHORTEST.replace("scenario: latency", "scenario: slow-backend")
+    use = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-backend")
     documents = load_files([("a.yaml", use), ("b.yaml", SCENARIO)])
     with pytest.raises(InvalidDocument, match=r"a\.yaml:5: spec\.steps\[0\]\.scenario: found the unknown scenario"):
         resolve(documents[:1])
 
 
 def test_a_submission_carries_the_scenarios_it_uses_and_resolves_to_the_same() -> None:
-    use = SHORTEST.replace("scenario: latency", "scenario: slow-backend")
+    use = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-backend")
     unused = SCENARIO.replace("slow-backend", "unused")
     documents = load_documents("---\n".join([use, SCENARIO, unused]), "a.yaml")
-    used = documents_used(documents[0], documents)
+    used = referenced_documents(documents[0], documents)
     assert [scenario.name for scenario in used] == ["slow-backend"]
     sent = json.loads(json.dumps([documents[0].data, *(scenario.data for scenario in used)]))
     assert parse_submission(sent[0], "request", sent[1:]) == resolve(documents)[0]
@@ -370,7 +372,7 @@ def test_no_data_does_anything_but_be_refused(spec: Any, kind: str) -> None:
 
 
 NAN = float("nan")
-GOOD = to_plain(one(SHORTEST))
+GOOD = to_plain(resolve_experiment(MINIMAL_DOCUMENT))
 STEP = GOOD["steps"][0]
 
 
@@ -401,6 +403,6 @@ STEP = GOOD["steps"][0]
     ],
 )
 def test_what_makes_no_sense_cannot_be_read(changes: dict[str, Any]) -> None:
-    assert unpack(msgpack.packb(GOOD), ResolvedOrchestration) == one(SHORTEST)
+    assert unpack(msgpack.packb(GOOD), ResolvedOrchestration) == resolve_experiment(MINIMAL_DOCUMENT)
     with pytest.raises(ValueError):
         unpack(msgpack.packb({**GOOD, **changes}), ResolvedOrchestration)

@@ -7,16 +7,16 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.for_people import experiment_for_people, fault_view
+from raftchaos.model.for_people import fault_view, redact_experiment
 from raftchaos.model.loading import parse_submission
-from raftchaos.model.resolved import Phase, ResolvedOrchestration
+from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration
 from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import from_plain, pack, unpack
 
 LOAD = [{"name": "shoppers", "url": "http://shop/", "requestsPerSecond": 10}]
 FAST = {"errorShareBelow": 0.03, "latency": {"belowMs": 800}}
-AROUND = (Phase.BEFORE, Phase.AFTER)
-ALWAYS = tuple(Phase)
+AROUND = (ProbePhase.BEFORE, ProbePhase.AFTER)
+ALWAYS = tuple(ProbePhase)
 
 
 def resolved(explore: dict[str, Any] | None = None, **spec: Any) -> ResolvedOrchestration:
@@ -84,7 +84,7 @@ def test_a_fault_may_be_for_some_proxies() -> None:
     ],
 )
 def test_no_probe_counts_those_who_take_part(
-    spec: dict[str, Any], share: float, late_ms: float | None, during: list[tuple[Phase, ...]]
+    spec: dict[str, Any], share: float, late_ms: float | None, during: list[tuple[ProbePhase, ...]]
 ) -> None:
     found = resolved(**spec)
     assert found.explore is not None
@@ -104,9 +104,9 @@ def test_a_look_asks_and_calls_nothing_and_ends_soon() -> None:
 def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> None:
     found = resolved({"faults": [fault("http_error", headers={"Set-Cookie": "hush"})]})
     assert b"hush" in found.packed
-    assert b"hush" not in experiment_for_people(found).packed
+    assert b"hush" not in redact_experiment(found).packed
     assert b"hush" not in pack(fault_view("explore", found.steps[0].faults[0].parameters))
-    assert experiment_for_people(resolved()).digest == resolved().digest
+    assert redact_experiment(resolved()).digest == resolved().digest
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.loading import load_files, parse_submission, resolve
-from raftchaos.model.variables import Given
+from raftchaos.model.variables import VariableOverrides
 
 WORDS = """
 ms|slow.ms|slow['ms']|ms + 1|ms ~ 's'|ms * 2|list[0]|list[9]|zone == 'eu'|not ms|true|false|none|nobody|1 / 0||{%|
@@ -68,9 +68,9 @@ def test_each_is_an_experiment_or_an_error_with_its_place(spec: dict[str, Any]) 
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
     problems: list[dict[str, Any]] = []
     try:
-        documents = load_files([("a.yaml", json.dumps(document))], Given({}, {"ZONE": "eu"}))
+        documents = load_files([("a.yaml", json.dumps(document))], VariableOverrides({}, {"ZONE": "eu"}))
         resolved = resolve(documents)
-        assert [parse_submission(documents[0].written, "request")] == resolved, "a peer makes the same of it"
+        assert [parse_submission(documents[0].source_data, "request")] == resolved, "a peer makes the same of it"
     except InvalidDocument as error:
         problems = error.details["problems"]
     assert all(problem["line"] == 1 and problem["path"] for problem in problems)

@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.checking import documents_used, experiments
+from raftchaos.model.checking import referenced_documents, top_level_experiments
 from raftchaos.model.loading import load_documents, parse_submission, resolve
 
 
@@ -32,9 +32,9 @@ def test_all_its_steps_are_done_in_its_place() -> None:
     assert [step.name for step in resolved.steps] == ["monday: slow", "monday: gone", "end"]
     assert [step.duration_seconds for step in resolved.steps] == [5, 3, 60]
     assert resolved.steps[1].backoff_seconds == 1
-    (top,) = experiments(documents)
-    used = [dict(one.data) for one in documents_used(top, documents)]
-    assert parse_submission(top.written, "request", used).digest == resolved.digest
+    (top,) = top_level_experiments(documents)
+    used = [dict(one.data) for one in referenced_documents(top, documents)]
+    assert parse_submission(top.source_data, "request", used).digest == resolved.digest
 
 
 def test_it_may_have_steps_of_others_itself_and_a_condition() -> None:
@@ -53,7 +53,7 @@ def test_it_may_have_steps_of_others_itself_and_a_condition() -> None:
     (resolved,) = resolve(documents)
     assert [step.name for step in resolved.steps] == ["first", "x: y: end", "x: z: end"]
     assert [step.when.of for step in resolved.steps[1:] if step.when] == [1, 1]
-    assert [one.name for one in documents_used(documents[0], documents)] == ["b", "c", "own"]
+    assert [one.name for one in referenced_documents(documents[0], documents)] == ["b", "c", "own"]
 
 
 def test_only_the_outermost_one_has_a_deadline() -> None:
@@ -87,4 +87,4 @@ def test_all_steps_together_have_their_bound() -> None:
     twice = "{{name: a, orchestration: s{0}}}, {{name: b, orchestration: s{0}}}"
     texts += [document(f"s{depth + 1}", twice.format(depth)) for depth in range(30)]
     found = problem("".join(texts))
-    assert f"at most {limits.STEPS}" in str(found["expected"])
+    assert f"at most {limits.MAX_STEPS}" in str(found["expected"])

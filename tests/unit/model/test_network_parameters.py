@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.records.record import pack, unpack
@@ -78,9 +78,9 @@ def test_unknown_parameters_name_the_nearest(fault: str) -> None:
 
 
 def test_one_value_stands_for_a_list() -> None:
-    complete = read(FAULTS["partition"].parameters, {"hosts": "a.test", "ports": "80-90"}).complete()
+    complete = parse_model_or_raise(FAULTS["partition"].parameters, {"hosts": "a.test", "ports": "80-90"}).to_document()
     assert (complete["hosts"], complete["ports"]) == (["a.test"], ["80-90"])
-    assert read(FAULTS["partition"].parameters, complete).complete() == complete
+    assert parse_model_or_raise(FAULTS["partition"].parameters, complete).to_document() == complete
 
 
 def resolved(parameters: dict[str, Any], safety: str) -> ResolvedOrchestration:

@@ -8,25 +8,25 @@ import pytest
 from msgspec import Meta, field
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.fitting import read
-from raftchaos.model.part import INTERNAL, ONE_OR_MORE, Expected, Part, Rule, fields_of
+from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.model.part import INTERNAL, ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, document_fields
 from raftchaos.model.schemas import schema_of
 
-Even = Annotated[int, Meta(ge=0, le=10), Rule(lambda number: number % 2 == 0, "an even number")]
+Even = Annotated[int, Meta(ge=0, le=10), Constraint(lambda number: number % 2 == 0, "an even number")]
 
 
-class Inner(Part):
+class Inner(SpecModel):
     """A part of a part."""
 
     size: Annotated[Even, "How large."]
 
 
-class Outer(Part):
+class Outer(SpecModel):
     """A part."""
 
     names: Annotated[list[str], Meta(max_length=2), ONE_OR_MORE, "Names."] = field(default_factory=list)
     inner: Annotated[Inner | None, "More."] = None
-    either: Annotated[int | Inner, Expected("a number or {size}"), "Two forms."] = 0
+    either: Annotated[int | Inner, ErrorMessage("a number or {size}"), "Two forms."] = 0
     order: Annotated[int, INTERNAL] = 7
 
 
@@ -58,7 +58,7 @@ class Outer(Part):
 )
 def test_a_problem_has_its_path_code_and_facts(fields: dict[str, Any], path: str, facts: dict[str, Any]) -> None:
     with pytest.raises(InvalidDocument) as caught:
-        read(Outer, fields)
+        parse_model_or_raise(Outer, fields)
     (problem,) = caught.value.details["problems"]
     assert problem["path"] == path
     assert {name: problem[name] for name in facts} == facts
@@ -66,15 +66,15 @@ def test_a_problem_has_its_path_code_and_facts(fields: dict[str, Any], path: str
 
 def test_all_problems_are_told_at_once() -> None:
     with pytest.raises(InvalidDocument) as caught:
-        read(Outer, {"names": [1, 2], "inner": {"size": -1, "sizes": 1}})
+        parse_model_or_raise(Outer, {"names": [1, 2], "inner": {"size": -1, "sizes": 1}})
     paths = {problem["path"] for problem in caught.value.details["problems"]}
     assert paths == {"names[0]", "names[1]", "inner.size", "inner.sizes"}
 
 
 def test_what_fits_is_complete_and_fits_again() -> None:
-    whole = read(Outer, {"names": "a", "either": {"size": 2}}).complete()
+    whole = parse_model_or_raise(Outer, {"names": "a", "either": {"size": 2}}).to_document()
     assert whole == {"names": ["a"], "either": {"size": 2}}
-    assert read(Outer, whole).complete() == whole
+    assert parse_model_or_raise(Outer, whole).to_document() == whole
 
 
 def test_the_schema_says_the_same() -> None:
@@ -89,8 +89,8 @@ def test_the_schema_says_the_same() -> None:
 
 
 def test_a_field_without_a_text_is_refused_at_once() -> None:
-    class Silent(Part):
+    class Silent(SpecModel):
         name: str
 
     with pytest.raises(TypeError, match=r"Silent\.name says nothing"):
-        fields_of(Silent)
+        document_fields(Silent)

@@ -9,10 +9,10 @@ import pytest
 import yaml
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.for_people import experiment_for_people
+from raftchaos.model.for_people import redact_experiment
 from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.probes import PROBES, declared
-from raftchaos.model.resolved import Askers, Phase, ResolvedOrchestration, ResolvedProbe, TargetRule
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
 from raftchaos.model.schemas import schema_of
 from raftchaos.model.steady_state import Probe
 
@@ -45,8 +45,8 @@ def test_the_shortest_probe_has_all_defaults() -> None:
     assert probe == ResolvedProbe(
         "shop", "http", {**URL, "method": "GET", "verify": True, "keepAlive": False}, {"errorShareBelow": 0.05}
     )
-    assert probe.during == tuple(Phase)
-    assert probe.asked_by is Askers.ONE
+    assert probe.during == tuple(ProbePhase)
+    assert probe.asked_by is SourcePolicy.ONE
 
 
 def test_every_field_arrives() -> None:
@@ -73,7 +73,7 @@ def test_every_field_arrives() -> None:
     (probe,) = found.steady_state
     assert probe.parameters == {**said["parameters"], "body": '{"a": 1}', "verify": True, "keepAlive": False}
     assert probe.expect == said["expect"]
-    assert probe.during == (Phase.BEFORE, Phase.AFTER)
+    assert probe.during == (ProbePhase.BEFORE, ProbePhase.AFTER)
     assert probe.asked_by == TargetRule(selector={"zone": "a"})
     assert (probe.interval_seconds, probe.timeout_seconds, probe.hiccup_seconds) == (0.5, 0.4, 20)
     assert (probe.failure_threshold, probe.success_threshold) == (5, 2)
@@ -90,7 +90,7 @@ def test_a_tolerated_burst_may_stand_among_the_parameters_as_it_did_for_traffic(
 @pytest.mark.parametrize("name", PROBES)
 def test_a_type_says_all_about_itself(name: str) -> None:
     """Its example is valid, and what it takes is described for the schema."""
-    probe = declared(name)
+    probe = probe_type(name)
     assert probe.type == name
     assert resolved({"name": "x", "type": name, **probe.example}).steady_state[0].type == name
     for part in (probe.parameters, probe.expect):
@@ -168,7 +168,7 @@ def test_a_header_may_name_a_secret_of_the_peer() -> None:
     headers = {"Authorization": {"valueFrom": "shop-token"}, "Cookie": "a=b"}
     found = resolved({"name": "shop", "type": "http", "parameters": {"url": "https://shop/", "headers": headers}})
     assert found.steady_state[0].parameters["headers"] == headers
-    (seen,) = experiment_for_people(found).steady_state
+    (seen,) = redact_experiment(found).steady_state
     assert seen.parameters["headers"] == {**headers, "Cookie": "(hidden)"}
 
 

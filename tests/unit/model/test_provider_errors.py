@@ -8,13 +8,13 @@ from xml.etree import ElementTree
 
 import pytest
 
-from raftchaos.model.provider_errors import Provider, error_of
+from raftchaos.model.provider_errors import Provider, provider_error_response
 
 
 @pytest.mark.parametrize("provider", get_args(Provider))
 def test_each_status_has_an_error_that_its_clients_can_read(provider: Provider) -> None:
     for status in range(400, 600):
-        kind, body, headers = error_of(provider, status)
+        kind, body, headers = provider_error_response(provider, status)
         if provider == "s3":
             assert (kind, bool(ElementTree.fromstring(body).findtext("Code"))) == ("application/xml", True)
         else:

@@ -12,7 +12,7 @@ from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.statuses import ReasonCategory
-from raftchaos.model.weak_spots import Doubt, Passing
+from raftchaos.model.weak_spots import HeaderPropagation, UndecidedReason
 from raftchaos.records.record import pack, unpack
 from tests.support.probe_results import STATUS_503
 
@@ -289,11 +289,11 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         search.SearchOutOfTime(300),
         "the search ran out of time: raise `deadlineSeconds` by about 5 min, or `customersPercent`",
     ),
-    (search.SetInDoubt(Doubt.RARE), "too few requests used them: send more, or raise `customersPercent`"),
+    (search.SetInDoubt(UndecidedReason.RARE), "too few requests used them: send more, or raise `customersPercent`"),
     (search.SetRunEnded("paused"), "paused"),
     (search.BrokenSetHadIdleFault(), "the service broke, and one of these faults had touched nothing"),
     (
-        search.ProxiesNotReached(DB, Passing.REWRITTEN, "baggage", "shop", False),
+        search.ProxiesNotReached(DB, HeaderPropagation.REWRITTEN, "baggage", "shop", False),
         "the header baggage is rewritten on the way to db: let services pass it on unchanged",
     ),
     (
@@ -306,11 +306,11 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "it was not finished: the search ran out of time: raise `deadlineSeconds`",
     ),
     (
-        search.ProxiesNotReached(DB, Passing.DROPPED, "baggage", "shop", False),
+        search.ProxiesNotReached(DB, HeaderPropagation.DROPPED, "baggage", "shop", False),
         "the header baggage does not arrive at db: let services pass it on, or use `everybody`",
     ),
     (
-        search.ProxiesNotReached(DB, Passing.DROPPED, "baggage", "shop", True),
+        search.ProxiesNotReached(DB, HeaderPropagation.DROPPED, "baggage", "shop", True),
         "the header `baggage` arrives at no proxy: check that shop is the proxy in front of the service "
         "(`explore.entry`), and let each service copy the header into its own requests",
     ),

@@ -15,13 +15,13 @@ from raftchaos.errors import NotFound
 from raftchaos.hints import DidYouMean
 from raftchaos.model.documents import DOCUMENT_KINDS
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import read
+from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.scenarios import BUILT_IN, SUMMARIES
+from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 from raftchaos.model.schemas import schema_of
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.templates import TEMPLATES, template
-from tests.support.documents import SHORTEST, one
+from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
@@ -33,7 +33,7 @@ def test_each_template_is_valid_and_stands_in_the_examples(name: str) -> None:
 
 
 def test_the_templates_show_all_modes() -> None:
-    assert {one(template(name)).mode for name in TEMPLATES} == set(CoordinationMode)
+    assert {resolve_experiment(template(name)).mode for name in TEMPLATES} == set(CoordinationMode)
 
 
 def test_every_example_file_is_valid() -> None:
@@ -50,24 +50,24 @@ def test_an_unknown_template_names_the_nearest() -> None:
 
 
 def test_built_in_scenarios_are_valid_and_named_unlike_faults() -> None:
-    assert not set(BUILT_IN) & set(FAULTS)
-    assert set(SUMMARIES) == set(BUILT_IN)
-    for name in (*FAULTS, *BUILT_IN):
+    assert not set(BUILT_IN_SCENARIOS) & set(FAULTS)
+    assert set(SCENARIO_SUMMARIES) == set(BUILT_IN_SCENARIOS)
+    for name in (*FAULTS, *BUILT_IN_SCENARIOS):
         parameters = json.dumps(dict(FAULTS[name].example) if name in FAULTS else {})
-        text = SHORTEST.replace("scenario: latency", f"scenario: {name}, parameters: {parameters}")
-        if name in FAULTS and FAULTS[name].parameters.only_in_pods:
+        text = MINIMAL_DOCUMENT.replace("scenario: latency", f"scenario: {name}, parameters: {parameters}")
+        if name in FAULTS and FAULTS[name].parameters.requires_pods:
             text = text.replace("spec:", "spec:\n  targetPods: {selector: {a: b}}")
-        assert one(text).steps[0].faults
+        assert resolve_experiment(text).steps[0].faults
 
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_says_all_about_itself(name: str) -> None:
     fault = FAULTS[name]
     assert fault.type == name
-    assert name == "custom" or fault.shows != "other"
-    assert fault.revert_seconds + limits.LATENESS <= limits.REVERT
-    complete = read(fault.parameters, fault.example).complete()
-    assert read(fault.parameters, complete).complete() == complete
+    assert name == "custom" or fault.symptom != "other"
+    assert fault.revert_seconds + limits.REVERT_SLACK <= limits.REVERT_BUDGET
+    complete = parse_model_or_raise(fault.parameters, fault.example).to_document()
+    assert parse_model_or_raise(fault.parameters, complete).to_document() == complete
     schema = schema_of(fault.parameters)
     for said in (dict(fault.example), complete):
         jsonschema.Draft202012Validator(schema).validate(said)
@@ -79,10 +79,12 @@ def test_a_fault_says_all_about_itself(name: str) -> None:
 
 def test_which_proxies_a_fault_means() -> None:
     parameters = FAULTS["latency"].parameters
-    assert read(parameters, {}).proxies(["a", "b"]) == ["a", "b"]
-    assert read(parameters, {"proxy": "c"}).proxies(["a", "b"]) == ["c"]
-    assert read(FAULTS["http_error"].parameters, {"statusCodes": [500, 501]}).codes() == [500, 501]
-    assert read(FAULTS["http_error"].parameters, {}).codes() == [503]
+    assert parse_model_or_raise(parameters, {}).target_proxies(["a", "b"]) == ["a", "b"]
+    assert parse_model_or_raise(parameters, {"proxy": "c"}).target_proxies(["a", "b"]) == ["c"]
+    assert parse_model_or_raise(
+        FAULTS["http_error"].parameters, {"statusCodes": [500, 501]}
+    ).possible_status_codes() == [500, 501]
+    assert parse_model_or_raise(FAULTS["http_error"].parameters, {}).possible_status_codes() == [503]
 
 
 def mappings(data: Any) -> Iterator[dict[str, Any]]:

@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.resolved import ResolvedOrchestration, Stage
+from raftchaos.model.resolved import ResolvedOrchestration, StepStage
 from raftchaos.records.record import unpack
 
 DOCUMENT = """
@@ -45,7 +45,7 @@ def test_a_search_has_stages_of_nearly_equal_distance() -> None:
     values = [step.faults[0].parameters["latencyMs"] for step in steps]
     assert (values[0], values[-1]) == (50, 3000)
     assert all(1.1 < later / value < 1.25 for value, later in pairwise(values))
-    assert steps[3].stage == Stage("slow", "latencyMs", values[3])
+    assert steps[3].stage == StepStage("slow", "latencyMs", values[3])
 
 
 def test_a_repeated_submit_is_the_same_orchestration_as_the_one_in_the_log() -> None:

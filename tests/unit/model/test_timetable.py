@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model.schedule_document import Schedule
-from raftchaos.model.schedules import When
-from raftchaos.model.timetable import following, latest
+from raftchaos.model.schedule_document import ScheduleSpec
+from raftchaos.model.schedules import ScheduleTiming
+from raftchaos.model.timetable import latest_due_ms, next_due_ms
 
 ZONES = [
     "Africa/Cairo", "Africa/Casablanca", "America/Havana", "America/New_York", "America/Santiago", "America/Sao_Paulo",
@@ -37,52 +37,52 @@ def _changes(zone: str) -> list[date]:
 def test_a_daily_job_runs_once_a_day(zone: str) -> None:
     for change in _changes(zone):
         for minutes in range(0, 240, 30):
-            when = When(cron=f"{minutes % 60} {minutes // 60} * * *", time_zone=zone)
+            when = ScheduleTiming(cron=f"{minutes % 60} {minutes // 60} * * *", time_zone=zone)
             first = change - timedelta(days=2)
             due, seen = _ms(first.year, first.month, first.day, zone=zone) - 1, Counter[date]()
             for _ in range(5):
-                due = following(when, due, "")
+                due = next_due_ms(when, due, "")
                 seen[datetime.fromtimestamp(due / 1000, ZoneInfo(zone)).date()] += 1
             assert seen == {first + timedelta(days=day): 1 for day in range(5)}, (change, minutes)
 
 
-@pytest.mark.parametrize("when", [When(cron="30 2 * * *"), When(mean_seconds=60)])
-def test_nothing_is_due_in_the_past_while_an_hour_comes_for_the_second_time(when: When) -> None:
+@pytest.mark.parametrize("when", [ScheduleTiming(cron="30 2 * * *"), ScheduleTiming(mean_seconds=60)])
+def test_nothing_is_due_in_the_past_while_an_hour_comes_for_the_second_time(when: ScheduleTiming) -> None:
     when = replace(when, time_zone="Europe/Berlin")
     for minute in range(60):
         now = _ms(2027, 10, 31, 1, minute)
-        assert following(when, now, "") > now
-    assert following(When(cron="30 2 * * *", time_zone="Europe/Berlin"), now, "") == _ms(2027, 11, 1, 1, 30)
+        assert next_due_ms(when, now, "") > now
+    assert next_due_ms(ScheduleTiming(cron="30 2 * * *", time_zone="Europe/Berlin"), now, "") == _ms(2027, 11, 1, 1, 30)
 
 
 def test_words_for_cron_lines() -> None:
-    assert following(When(cron="@hourly"), _ms(2027, 1, 1, 10, 5), "") == _ms(2027, 1, 1, 11)
+    assert next_due_ms(ScheduleTiming(cron="@hourly"), _ms(2027, 1, 1, 10, 5), "") == _ms(2027, 1, 1, 11)
     with pytest.raises(ValueError, match="'@every 2m', expected five fields, or a word such as @daily"):
-        following(When(cron="@every 2m"), 0, "")
+        next_due_ms(ScheduleTiming(cron="@every 2m"), 0, "")
 
 
 def test_once() -> None:
-    when = When(at_ms=1000)
-    assert (following(when, 999, ""), following(when, 1000, "")) == (1000, 0)
+    when = ScheduleTiming(at_ms=1000)
+    assert (next_due_ms(when, 999, ""), next_due_ms(when, 1000, "")) == (1000, 0)
 
 
 def test_a_schedule_without_any_time_is_not_due_at_every_moment() -> None:
     with pytest.raises(ValueError, match="found no time"):
-        following(When(), 1000, "")
+        next_due_ms(ScheduleTiming(), 1000, "")
 
 
 def test_a_moment_before_1970_is_over() -> None:
-    when = Schedule(at="1969-07-20T20:17").when()
-    assert following(when, 1000, "") == 0
+    when = ScheduleSpec(at="1969-07-20T20:17").to_timing()
+    assert next_due_ms(when, 1000, "") == 0
 
 
 def test_random_moments_lie_in_their_window_and_are_the_same_for_all() -> None:
-    when = When(mean_seconds=86_400, window="Mon-Fri 10:00-16:00", time_zone="Europe/Berlin")
+    when = ScheduleTiming(mean_seconds=86_400, window="Mon-Fri 10:00-16:00", time_zone="Europe/Berlin")
     due = _ms(2027, 1, 1)
     gaps = []
     for _ in range(300):
-        before, due = due, following(when, due, "surprise")
-        assert due == following(when, before, "surprise") > before
+        before, due = due, next_due_ms(when, due, "surprise")
+        assert due == next_due_ms(when, before, "surprise") > before
         moment = datetime.fromtimestamp(due / 1000, ZoneInfo("Europe/Berlin"))
         assert moment.weekday() < 5
         assert 10 <= moment.hour < 16
@@ -93,23 +93,23 @@ def test_random_moments_lie_in_their_window_and_are_the_same_for_all() -> None:
 def test_a_random_moment_is_later_even_if_the_drawn_gap_is_tiny() -> None:
     start_ms = _ms(2027, 1, 1)
     for after_ms in range(start_ms, start_ms + 200):
-        assert following(When(mean_seconds=0.001), after_ms, "often") > after_ms
+        assert next_due_ms(ScheduleTiming(mean_seconds=0.001), after_ms, "often") > after_ms
 
 
 def test_what_was_missed_does_not_pile_up() -> None:
-    when = When(cron="*/5 * * * *")
+    when = ScheduleTiming(cron="*/5 * * * *")
     due, now = _ms(2027, 1, 1), _ms(2027, 1, 20, 12, 3)
-    assert latest(when, due, now) == _ms(2027, 1, 20, 12, 0)
-    assert latest(When(cron="* 2 * * *"), due, now) == _ms(2027, 1, 20, 2, 59)
-    assert latest(When(cron="0 2 1 * *"), due, now) == _ms(2027, 1, 1, 2)
-    assert latest(When(mean_seconds=60), due, now) == due
+    assert latest_due_ms(when, due, now) == _ms(2027, 1, 20, 12, 0)
+    assert latest_due_ms(ScheduleTiming(cron="* 2 * * *"), due, now) == _ms(2027, 1, 20, 2, 59)
+    assert latest_due_ms(ScheduleTiming(cron="0 2 1 * *"), due, now) == _ms(2027, 1, 1, 2)
+    assert latest_due_ms(ScheduleTiming(mean_seconds=60), due, now) == due
 
 
 def test_a_window_over_midnight_is_one_of_the_days_on_which_it_opens() -> None:
-    when = When(mean_seconds=3600, window="Fri 22:00-2:00")
+    when = ScheduleTiming(mean_seconds=3600, window="Fri 22:00-2:00")
     friday, saturday = _ms(2027, 1, 1, 22), _ms(2027, 1, 2, 2)
     due, found = _ms(2026, 12, 31), []
-    while (due := following(when, due, "night")) < _ms(2027, 1, 4):
+    while (due := next_due_ms(when, due, "night")) < _ms(2027, 1, 4):
         found.append(due)
     assert all(friday <= one < saturday for one in found)
     assert found[-1] > _ms(2027, 1, 2)  # asked after midnight, it is still open
@@ -120,10 +120,10 @@ def test_a_window_over_midnight_is_one_of_the_days_on_which_it_opens() -> None:
 )
 def test_what_is_no_cron_line_is_refused(wrong: str) -> None:
     with pytest.raises(ValueError, match="cron line"):
-        following(When(cron=wrong), 0, "")
+        next_due_ms(ScheduleTiming(cron=wrong), 0, "")
 
 
 @pytest.mark.parametrize("wrong", ["Mon 16:00-16:00", "Foo 10:00-16:00", "10-16", "10:00-15:60"])
 def test_what_is_no_window_is_refused(wrong: str) -> None:
     with pytest.raises(ValueError, match="window"):
-        following(When(mean_seconds=60, window=wrong), int(datetime.now(UTC).timestamp() * 1000), "")
+        next_due_ms(ScheduleTiming(mean_seconds=60, window=wrong), int(datetime.now(UTC).timestamp() * 1000), "")

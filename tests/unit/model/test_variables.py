@@ -16,10 +16,10 @@ from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.expressions import evaluate
 from raftchaos.model.loading import load_documents, load_files, parse_schedule, parse_submission, resolve
-from raftchaos.model.problems import WrongExpression
+from raftchaos.model.problems import ExpressionError
 from raftchaos.model.resolved import Condition
-from raftchaos.model.variables import Given
-from tests.support.documents import SHORTEST, one
+from raftchaos.model.variables import VariableOverrides
+from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 HEAD = """\
 apiVersion: raftchaos.io/v1
@@ -34,9 +34,9 @@ spec:
 NAMES = {"ms": 300, "zone": "eu-1", "slow": {"ms": 300, "items": [1, 2]}, "long": "x" * 10_000}
 
 
-def problems_of(text: str, given_: Given | None = None) -> list[dict[str, Any]]:
+def problems_of(text: str, given_: VariableOverrides | None = None) -> list[dict[str, Any]]:
     with pytest.raises(InvalidDocument) as caught:
-        resolve(load_files([("test.yaml", text)], given_ or Given()))
+        resolve(load_files([("test.yaml", text)], given_ or VariableOverrides()))
     return list(caught.value.details["problems"])
 
 
@@ -46,7 +46,7 @@ def test_expressions_stand_for_values_of_their_type() -> None:
         '      parameters: {proxy: ["{{ proxy }}", "{{ proxy }}-{{ slow.ms }}"], latencyMs: "{{ slow.ms + 50 }}"}\n'
         '  description: "{{ open }} {{ slow }}"\n  targetNodes: {selector: {zone: "{{ zone }}"}}\n'
     )
-    resolved = one(text)
+    resolved = resolve_experiment(text)
     assert resolved.steps[0].duration_seconds == 2
     assert resolved.steps[0].faults[0].parameters["proxy"] == ["payments", "payments-300"]
     assert resolved.steps[0].faults[0].parameters["latencyMs"] == 350
@@ -57,17 +57,19 @@ def test_expressions_stand_for_values_of_their_type() -> None:
 def test_a_peer_makes_the_same_of_what_it_is_sent() -> None:
     """Also if the value of a variable looks like an expression."""
     text = HEAD.replace("zone: eu-1", "zone: {fromEnvironment: ZONE}") + '  description: "{{ zone }}"\n'
-    documents = load_files([("test.yaml", text)], Given({"proxy": "cart"}, {"ZONE": "{{ proxy }}"}))
+    documents = load_files([("test.yaml", text)], VariableOverrides({"proxy": "cart"}, {"ZONE": "{{ proxy }}"}))
     (mine,) = resolve(documents)
     assert mine.description == "{{ proxy }}"
-    assert parse_submission(documents[0].written, "request") == mine
+    assert parse_submission(documents[0].source_data, "request") == mine
 
 
 def test_whoever_runs_a_file_gives_values() -> None:
-    text = SHORTEST + '  variables: {a: , b: {fromEnvironment: B, default: 5}}\n  description: "{{ a }} {{ b }}"\n'
+    text = (
+        MINIMAL_DOCUMENT + '  variables: {a: , b: {fromEnvironment: B, default: 5}}\n  description: "{{ a }} {{ b }}"\n'
+    )
 
     def description(settings_: dict[str, Any], environment: dict[str, str]) -> str:
-        return resolve(load_files([("test.yaml", text)], Given(settings_, environment)))[0].description
+        return resolve(load_files([("test.yaml", text)], VariableOverrides(settings_, environment)))[0].description
 
     assert description({"a": 1}, {}) == "1 5"
     assert description({"a": 1}, {"B": "6"}) == "1 6"
@@ -91,9 +93,9 @@ def test_whoever_runs_a_file_gives_values() -> None:
     ],
 )
 def test_what_is_typed_becomes_what_the_file_has_there(before: str, typed: str, found: Any) -> None:
-    text = SHORTEST + f"  variables: {{a: {before}}}\n"
-    (document,) = load_files([("test.yaml", text)], Given({"a": typed}))
-    assert document.written["spec"]["variables"] == {"a": found}
+    text = MINIMAL_DOCUMENT + f"  variables: {{a: {before}}}\n"
+    (document,) = load_files([("test.yaml", text)], VariableOverrides({"a": typed}))
+    assert document.source_data["spec"]["variables"] == {"a": found}
 
 
 @pytest.mark.parametrize(
@@ -103,11 +105,13 @@ def test_what_is_typed_becomes_what_the_file_has_there(before: str, typed: str, 
         ("{fromEnvironment: HOME, defualt: x}", "{fromEnvironment: NAME, default: VALUE}"),
         ("{fromEnvironment: 5}", "{fromEnvironment: NAME, default: VALUE}"),
         (".nan", "numbers of 64 bits"),
-        ("x" * limits.VARIABLES, "16,384 bytes"),
+        ("x" * limits.MAX_VARIABLES_SIZE, "16,384 bytes"),
     ],
 )
 def test_a_variable_without_a_good_value(variable: str, expected: str) -> None:
-    problems = problems_of(SHORTEST + f"  variables:\n    a: {variable}\n", Given({}, {"HOME": "/root"}))
+    problems = problems_of(
+        MINIMAL_DOCUMENT + f"  variables:\n    a: {variable}\n", VariableOverrides({}, {"HOME": "/root"})
+    )
     assert expected in problems[0]["expected"]
     assert problems[0]["path"].startswith("spec.variables")
 
@@ -115,30 +119,34 @@ def test_a_variable_without_a_good_value(variable: str, expected: str) -> None:
 def test_problems_name_what_comes_from_the_environment_and_do_not_show_it() -> None:
     """Not even a part of it, or at another place. What has nothing to do with it is told as ever."""
     step = "[{name: '{{ a }}', scenario: latency, durationSeconds: '{{ a }}'}, "
-    text = SHORTEST.replace("[", step) + "  variables: {a: {fromEnvironment: KEY}}\n  targetNodes: {nmaes: [x]}\n"
-    problems = problems_of(text, Given({}, {"KEY": "s3cr3t key", "HOME": "/root"}))
+    text = (
+        MINIMAL_DOCUMENT.replace("[", step) + "  variables: {a: {fromEnvironment: KEY}}\n  targetNodes: {nmaes: [x]}\n"
+    )
+    problems = problems_of(text, VariableOverrides({}, {"KEY": "s3cr3t key", "HOME": "/root"}))
     assert "s3cr" not in str(problems)
     assert ("a value from $KEY", "a number") in [(one["found"], one["expected"]) for one in problems]
     assert any(one["suggestion"] == "names" for one in problems)
-    assert "s3cr" in str(problems_of(text, Given({"a": "s3cr3t key"}, {"KEY": "x"}))), "who gives it has written it"
+    assert "s3cr" in str(problems_of(text, VariableOverrides({"a": "s3cr3t key"}, {"KEY": "x"}))), (
+        "who gives it has written it"
+    )
 
 
 @pytest.mark.parametrize("name", ["a-b", "1a", "steps", "not", "a" * 64])
 def test_a_name_that_no_expression_could_say(name: str) -> None:
-    (problem,) = problems_of(SHORTEST + f"  variables: {{{name}: 1}}\n")
+    (problem,) = problems_of(MINIMAL_DOCUMENT + f"  variables: {{{name}: 1}}\n")
     assert "not a keyword of expressions" in problem["expected"]
 
 
 def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TOKEN", "secret")
-    (document,) = load_documents(SHORTEST, "test.yaml")
-    spec = {**document.written["spec"], "variables": {"a": {"fromEnvironment": "TOKEN"}}, "description": "{{ a }}"}
+    (document,) = load_documents(MINIMAL_DOCUMENT, "test.yaml")
+    spec = {**document.source_data["spec"], "variables": {"a": {"fromEnvironment": "TOKEN"}}, "description": "{{ a }}"}
     with pytest.raises(InvalidDocument) as caught:
-        parse_submission({**document.written, "spec": spec}, "request")
+        parse_submission({**document.source_data, "spec": spec}, "request")
     assert "secret" not in str(caught.value)
     spec["variables"] = {"a": {"fromEnvironment": "TOKEN", "default": "x"}}
     with pytest.raises(InvalidDocument, match="only `raftchaos run` reads an environment"):
-        parse_submission({**document.written, "spec": spec}, "request")
+        parse_submission({**document.source_data, "spec": spec}, "request")
 
 
 @pytest.mark.parametrize(
@@ -168,7 +176,7 @@ def test_an_error_names_expression_and_place(expression: str, found: str, sugges
 
 def test_a_schedule_is_read_with_its_values() -> None:
     (document,) = load_documents(HEAD + '  schedule: {cron: "0 {{ slow.items[1] }} * * *"}\n', "test.yaml")
-    scheduled = parse_schedule(document.written)
+    scheduled = parse_schedule(document.source_data)
     assert scheduled is not None
     assert scheduled.schedule.cron == "0 2 * * *"
 
@@ -213,8 +221,8 @@ def test_any_text_is_a_value_or_an_error(expression: str) -> None:
 
 def _harmless(expression: str) -> None:
     began = time.thread_time()
-    with contextlib.suppress(WrongExpression):
-        assert len(str(evaluate(expression, NAMES))) <= 2 * limits.VARIABLES
+    with contextlib.suppress(ExpressionError):
+        assert len(str(evaluate(expression, NAMES))) <= 2 * limits.MAX_VARIABLES_SIZE
     assert time.thread_time() - began < 5, "a hostile one would take minutes"
 
 
@@ -229,7 +237,7 @@ def test_a_document_full_of_expressions_is_refused_soon() -> None:
 def test_jinja_is_loaded_for_expressions_only() -> None:
     code = (
         "import sys; from raftchaos.model.loading import load_documents; "
-        f"load_documents({SHORTEST!r}, 'a.yaml'); sys.exit('jinja2' in sys.modules)"
+        f"load_documents({MINIMAL_DOCUMENT!r}, 'a.yaml'); sys.exit('jinja2' in sys.modules)"
     )
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
@@ -254,12 +262,14 @@ spec:
 def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
     """And only one of the two ways has to fit into the deadline."""
     text = CONDITION + "      when: steps.slow.touched > 3 and zone == 'eu-1' and probes['it answers'].bad == 0\n"
-    resolved = one(text)
+    resolved = resolve_experiment(text)
     assert [(step.name, step.when and (step.when.of, step.when.holds)) for step in resolved.steps] == [
         ("slow", None), ("errors 0.1", (1, True)), ("errors 0.2", (1, True)), ("resets", (1, False)),
     ]  # fmt: skip
     assert resolved.variables == {"zone": "eu-1"}
-    assert one(CONDITION + "      when: \"{{ zone != 'eu-1' }}\"\n").steps[1].when == Condition(1, "false")
+    assert resolve_experiment(CONDITION + "      when: \"{{ zone != 'eu-1' }}\"\n").steps[1].when == Condition(
+        1, "false"
+    )
 
 
 @pytest.mark.parametrize(
@@ -287,5 +297,5 @@ def test_else_needs_when() -> None:
 
 def test_a_probe_without_its_address_is_one_problem() -> None:
     probe = 'steadyState: [{name: it answers, type: tcp, parameters: {address: "{{ shop }}"}}]'
-    (problem,) = problems_of(SHORTEST + f"  {probe}\n")
+    (problem,) = problems_of(MINIMAL_DOCUMENT + f"  {probe}\n")
     assert problem["path"] == "spec.steadyState[0].parameters.address"

@@ -15,13 +15,13 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.request_ids import RequestIds
+from raftchaos.core.request_ids import RequestIdGenerator
 from raftchaos.model.notifiers import WEBHOOK, NotifierSettings
-from raftchaos.notifiers.courier import Courier
+from raftchaos.notifiers.courier import NoticeDispatcher
 from raftchaos.notifiers.notifier import Notifier
-from raftchaos.telemetry.counts import Counts
+from raftchaos.telemetry.counts import PeerCounters
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
-from tests.support.services.notification_receiver import Receiver, ask, fine, secret_file
+from tests.support.services.notification_receiver import NotificationReceiver, respond_ok, run_probe, secret_file
 from tests.support.waiting import until
 
 CLUSTER = "c" * 32
@@ -34,16 +34,16 @@ class Peer:
         self.name = name
         self.machine = ReplicatedState()
         self.log = InMemoryReplica(name, self.machine, network)
-        self.counts = Counts()
+        self.counts = PeerCounters()
         self.tasks: list[asyncio.Task[None]] = []
 
     def courier(self, notifier: Notifier) -> None:
-        made = Courier(
+        made = NoticeDispatcher(
             notifier,
             replicated=self.log,
             is_active_leader=lambda: self.log.status().leader_ready,
             state=lambda: self.machine.state,
-            request_ids=RequestIds(self.name, 1),
+            request_ids=RequestIdGenerator(self.name, 1),
             clock=SystemClock(),
             meter=self.counts,
         )
@@ -68,7 +68,7 @@ class World:
     def do(self, command: Command) -> None:
         self.network.append(f"t:1:{len(self.network.log)}", encode(command))
 
-    def tell(self, **receivers: Receiver) -> None:
+    def tell(self, **receivers: NotificationReceiver) -> None:
         """All peers know these receivers."""
         self.receivers = receivers
         for name, peer in self.peers.items():
@@ -79,7 +79,7 @@ class World:
         """This start of a peer hands notices to the receivers."""
         for key, receiver in self.receivers.items():
             settings = NotifierSettings(key, WEBHOOK, receiver.url, secret_file(self.folder, "s" * 32, key))
-            peer.courier(Notifier(settings, SystemClock(), CLUSTER, ask))
+            peer.courier(Notifier(settings, SystemClock(), CLUSTER, run_probe))
 
     def halt(self, count: int = 1) -> None:
         """Something happens that must not be missed."""
@@ -109,7 +109,7 @@ class World:
 
 
 @asynccontextmanager
-async def world_with(folder: Path, **receivers: Receiver) -> AsyncIterator[World]:
+async def world_with(folder: Path, **receivers: NotificationReceiver) -> AsyncIterator[World]:
     async with AsyncExitStack() as stack:
         for receiver in receivers.values():
             await stack.enter_async_context(receiver)
@@ -123,7 +123,7 @@ async def world_with(folder: Path, **receivers: Receiver) -> AsyncIterator[World
 
 
 async def test_only_the_leader_tells_and_each_notice_once(tmp_path: Path) -> None:
-    receiver = Receiver()
+    receiver = NotificationReceiver()
     async with world_with(tmp_path, pager=receiver) as world:
         world.halt(3)
         await world.all_known()
@@ -135,7 +135,7 @@ async def test_only_the_leader_tells_and_each_notice_once(tmp_path: Path) -> Non
 
 
 async def test_a_backlog_takes_few_commands(tmp_path: Path) -> None:
-    receiver = Receiver()
+    receiver = NotificationReceiver()
     async with world_with(tmp_path, pager=receiver) as world:
         world.halt(100)
         await world.all_known()
@@ -152,7 +152,7 @@ async def test_a_leader_that_dies_between_the_delivery_and_its_record(tmp_path: 
             world.network.kill("a")
         return web.Response()
 
-    receiver = Receiver(answer)
+    receiver = NotificationReceiver(answer)
     async with world_with(tmp_path, pager=receiver) as world:
         world.halt()
         await receiver.wait(lambda ids: len(ids) == 2)
@@ -163,7 +163,7 @@ async def test_a_leader_that_dies_between_the_delivery_and_its_record(tmp_path: 
 
 
 async def test_what_happened_while_nobody_led_is_told_by_the_next_leader(tmp_path: Path) -> None:
-    receiver = Receiver()
+    receiver = NotificationReceiver()
     async with world_with(tmp_path, pager=receiver) as world:
         await world.kill("a")
         await world.kill("b")
@@ -177,13 +177,13 @@ async def test_what_happened_while_nobody_led_is_told_by_the_next_leader(tmp_pat
 async def test_a_receiver_that_fails_gets_it_later_and_nothing_waits_behind_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "NOTICE_RETRY", 0.05)
+    monkeypatch.setattr(limits, "NOTICE_RETRY_DELAY", 0.05)
     bad = True
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
         return web.Response(status=500 if bad and body["reason"] == "1" else 200)
 
-    receiver = Receiver(answer)
+    receiver = NotificationReceiver(answer)
     async with world_with(tmp_path, pager=receiver) as world:
         world.halt(3)
         await receiver.wait(lambda ids: len(ids) >= 6)
@@ -201,7 +201,7 @@ async def test_a_receiver_that_hangs_keeps_nobody_but_itself(tmp_path: Path) -> 
         await asyncio.sleep(30)
         return web.Response()
 
-    hanging, well = Receiver(hang), Receiver(fine)
+    hanging, well = NotificationReceiver(hang), NotificationReceiver(respond_ok)
     async with world_with(tmp_path, deaf=hanging, pager=well) as world:
         world.halt(3)
         await well.wait(lambda ids: len(ids) == 3)
@@ -212,8 +212,8 @@ async def test_a_receiver_that_hangs_keeps_nobody_but_itself(tmp_path: Path) -> 
 
 
 async def test_a_command_that_was_lost_is_proposed_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PROPOSAL_PATIENCE", 0.1)
-    receiver = Receiver()
+    monkeypatch.setattr(limits, "PROPOSAL_RETRY_DELAY", 0.1)
+    receiver = NotificationReceiver()
     async with world_with(tmp_path, pager=receiver) as world:
         log = world.peers["a"].log
         lost = 0

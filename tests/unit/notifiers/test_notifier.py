@@ -18,12 +18,12 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.notices import Notice
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
-from raftchaos.notifiers.notifier import Notifier, NotSent
+from raftchaos.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.subprocesses import apart
 from raftchaos.subprocesses.launch import free_port
-from tests.support.services.notification_receiver import Receiver, ask, secret_file
+from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
 
 KEY = "0123456789abcdef0123456789abcdef"
@@ -35,16 +35,16 @@ VERDICT = Notice(
 
 def webhook(folder: Path, url: str) -> Notifier:
     settings = NotifierSettings("pager", WEBHOOK, url, secret_file(folder, KEY))
-    return Notifier(settings, SystemClock(), CLUSTER, ask)
+    return Notifier(settings, SystemClock(), CLUSTER, run_probe)
 
 
 def slack(folder: Path, url: str) -> Notifier:
     settings = NotifierSettings("chat", SLACK, "", secret_file(folder, url))
-    return Notifier(settings, SystemClock(), CLUSTER, ask)
+    return Notifier(settings, SystemClock(), CLUSTER, run_probe)
 
 
 async def failure(notifier: Notifier) -> str:
-    with pytest.raises(NotSent) as caught:
+    with pytest.raises(DeliveryError) as caught:
         await notifier.send(VERDICT)
     assert KEY not in str(caught.value)
     assert "/hook" not in str(caught.value)
@@ -52,7 +52,7 @@ async def failure(notifier: Notifier) -> str:
 
 
 async def test_a_webhook_is_signed_and_says_everything(tmp_path: Path) -> None:
-    async with Receiver() as receiver:
+    async with NotificationReceiver() as receiver:
         notifier = webhook(tmp_path, receiver.url)
         await notifier.send(VERDICT)
         await notifier.send(VERDICT)
@@ -84,7 +84,7 @@ async def test_a_webhook_is_signed_and_says_everything(tmp_path: Path) -> None:
 
 
 async def test_slack_is_told_in_a_sentence_in_which_nothing_is_markup(tmp_path: Path) -> None:
-    async with Receiver() as receiver:
+    async with NotificationReceiver() as receiver:
         await slack(tmp_path, receiver.url).send(VERDICT)
     (body,) = receiver.bodies
     assert list(body) == ["text"]
@@ -102,7 +102,7 @@ async def test_slack_is_told_in_a_sentence_in_which_nothing_is_markup(tmp_path: 
 )
 async def test_each_kind_has_its_sentence(tmp_path: Path, kind: str, said: str) -> None:
     notice = replace(VERDICT, kind=kind, task="t", run="t/1/0/n1/1", node="n1", reason="stuck")
-    async with Receiver() as receiver:
+    async with NotificationReceiver() as receiver:
         await webhook(tmp_path, receiver.url).send(notice)
     assert receiver.bodies[0]["text"] == said
 
@@ -110,7 +110,7 @@ async def test_each_kind_has_its_sentence(tmp_path: Path, kind: str, said: str) 
 async def test_the_way_leads_through_the_proxy_of_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with Receiver() as receiver:
+    async with NotificationReceiver() as receiver:
         monkeypatch.setenv("http_proxy", receiver.url.removesuffix("/hook"))
         monkeypatch.setenv("no_proxy", "other.example")
         await webhook(tmp_path, "http://127.0.0.1:1/hook").send(VERDICT)
@@ -120,9 +120,9 @@ async def test_the_way_leads_through_the_proxy_of_the_environment(
 
 
 async def test_a_receiver_may_want_to_hear_of_failures_only(tmp_path: Path) -> None:
-    async with Receiver() as receiver:
+    async with NotificationReceiver() as receiver:
         settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
-        notifier = Notifier(settings, SystemClock(), CLUSTER, ask)
+        notifier = Notifier(settings, SystemClock(), CLUSTER, run_probe)
         for verdict in "passed", "failed", "observed", "inconclusive", "":
             await notifier.send(replace(VERDICT, verdict=verdict))
     assert [body["verdict"] for body in receiver.bodies] == ["failed", "inconclusive", ""]
@@ -132,29 +132,29 @@ async def test_other_answers_than_yes_are_a_failure(tmp_path: Path) -> None:
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
         return web.Response(status=500, text="boom")
 
-    async with Receiver(answer) as receiver:
+    async with NotificationReceiver(answer) as receiver:
         assert await failure(webhook(tmp_path, receiver.url)) == "got status 500, expected 2xx"
 
 
 async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
-    async with Receiver() as other:
+    async with NotificationReceiver() as other:
 
         async def answer(body: dict[str, Any]) -> web.StreamResponse:
             return web.Response(status=307, headers={"Location": other.url})
 
-        async with Receiver(answer) as receiver:
+        async with NotificationReceiver(answer) as receiver:
             assert "status 307" in await failure(webhook(tmp_path, receiver.url))
         assert not other.got
 
 
 async def test_one_that_hangs_is_given_up_in_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "NOTICE_TRY", 0.3)
+    monkeypatch.setattr(limits, "NOTICE_TIMEOUT", 0.3)
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
         await asyncio.sleep(30)
         return web.Response()
 
-    async with Receiver(answer) as receiver:
+    async with NotificationReceiver(answer) as receiver:
         assert await failure(webhook(tmp_path, receiver.url)) == "no response within 0.3 s"
 
 
@@ -169,7 +169,7 @@ async def test_a_machine_without_room_for_another_thread_tries_again(
     def full(*_: object) -> None:
         raise RuntimeError("can't start new thread")
 
-    async with Receiver() as receiver:
+    async with NotificationReceiver() as receiver:
         notifier = webhook(tmp_path, receiver.url.replace("127.0.0.1", "localhost"))
         with monkeypatch.context() as patched:
             patched.setattr(apart, "start_new_thread", full)
@@ -181,7 +181,7 @@ async def test_a_certificate_is_verified(tmp_path: Path, monkeypatch: pytest.Mon
     certificate, key = write_certificate(tmp_path, "localhost")
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)
-    async with Receiver(tls=tls) as receiver:
+    async with NotificationReceiver(tls=tls) as receiver:
         assert "certificate is not trusted" in await failure(webhook(tmp_path, receiver.url))
         assert not receiver.got
         monkeypatch.setenv("SSL_CERT_FILE", certificate)
@@ -192,8 +192,8 @@ async def test_a_certificate_is_verified(tmp_path: Path, monkeypatch: pytest.Mon
 def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
     path = Path(secret_file(tmp_path, KEY))
     path.chmod(0o644)
-    with pytest.raises(MachineUnusable, match="holds secrets"):
-        Notifier(NotifierSettings("pager", WEBHOOK, "http://127.0.0.1:1", str(path)), SystemClock(), "", ask)
+    with pytest.raises(HostEnvironmentError, match="holds secrets"):
+        Notifier(NotifierSettings("pager", WEBHOOK, "http://127.0.0.1:1", str(path)), SystemClock(), "", run_probe)
 
 
 @pytest.mark.parametrize(
@@ -207,11 +207,13 @@ def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
     ],
 )
 def test_a_bad_secret_is_refused_without_being_shown(tmp_path: Path, kind: str, text: str, wrong: str) -> None:
-    with pytest.raises(MachineUnusable, match=wrong) as caught:
-        Notifier(NotifierSettings("x", kind, "https://a.b", secret_file(tmp_path, text)), SystemClock(), "", ask)
+    with pytest.raises(HostEnvironmentError, match=wrong) as caught:
+        Notifier(NotifierSettings("x", kind, "https://a.b", secret_file(tmp_path, text)), SystemClock(), "", run_probe)
     assert "SECRET" not in str(caught.value)
 
 
 def test_a_missing_secret_names_its_file(tmp_path: Path) -> None:
-    with pytest.raises(MachineUnusable, match="nothing-here"):
-        Notifier(NotifierSettings("x", WEBHOOK, "https://a.b", str(tmp_path / "nothing-here")), SystemClock(), "", ask)
+    with pytest.raises(HostEnvironmentError, match="nothing-here"):
+        Notifier(
+            NotifierSettings("x", WEBHOOK, "https://a.b", str(tmp_path / "nothing-here")), SystemClock(), "", run_probe
+        )

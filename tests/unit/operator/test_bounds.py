@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.problems import Origin, Problems
-from raftchaos.operator.bounds import Bounds, risks
+from raftchaos.operator.bounds import OperatorPolicy, risk_warnings
 
 
 @pytest.mark.parametrize("namespace", ["shop", "{{ spared }}", "{{ 'sh' ~ 'op' }}"])
@@ -15,8 +15,8 @@ def test_pods_of_a_protected_namespace_are_found_everywhere(namespace: str) -> N
     instead = {"when": "false", "else": {"name": "b", "scenario": "latency", **pods}}
     spec = {"variables": {"spared": "shop"}, "steps": [{"name": "a", "scenario": "latency", **instead}]}
     problems = Problems()
-    Bounds(frozenset({"shop"})).check(spec, "default", Origin("test"), problems)
-    (problem,) = problems.found
+    OperatorPolicy(frozenset({"shop"})).check(spec, "default", Origin("test"), problems)
+    (problem,) = problems.recorded
     assert (problem.path, problem.violation.code) == ("spec.steps[0].else.targetPods.namespace", "forbidden")
 
 
@@ -25,4 +25,4 @@ def test_a_secret_in_a_hook_is_warned_of() -> None:
     hook = {"name": "announce", "at": ["end"], "type": "http", "parameters": asked}
     spec = {"hooks": [hook], "steps": [{"name": "slow", "scenario": "latency"}]}
     data = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
-    assert any("in the headers of 'announce'" in said for said in risks(parse_submission(data, "test")))
+    assert any("in the headers of 'announce'" in said for said in risk_warnings(parse_submission(data, "test")))

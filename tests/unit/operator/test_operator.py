@@ -13,25 +13,25 @@ from msgspec.structs import replace
 
 from raftchaos.client import Client
 from raftchaos.clock import Clock, SystemClock
-from raftchaos.errors import Conflict, MachineUnusable, NoQuorum, Refused
+from raftchaos.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
 from raftchaos.kubernetes import Json
 from raftchaos.model.api.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.model.api.tasks import Tasks
 from raftchaos.model.statuses import ConcurrencyPolicy
-from raftchaos.operator.bounds import Bounds
-from raftchaos.operator.deciding import FINALIZER, TRACE, Resource
-from raftchaos.operator.kubernetes import ApiServer
+from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.deciding import FINALIZER, TASK_ANNOTATION, ExperimentResource
+from raftchaos.operator.kubernetes import ApiServerClient
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.operator import Operator
-from raftchaos.operator.schedules import Schedules
-from raftchaos.operator.troubles import Troubles
-from raftchaos.operator.watching import Experiments
+from raftchaos.operator.operator import ExperimentController
+from raftchaos.operator.schedules import ScheduleReconciler
+from raftchaos.operator.troubles import DeduplicatingErrorLog
+from raftchaos.operator.watching import ExperimentInformer
 from tests.support.waiting import until
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
 
 
-class Server(ApiServer):
+class Server(ApiServerClient):
     """Has one resource, and keeps what is written into it."""
 
     def __init__(self, resource: Json) -> None:
@@ -46,11 +46,11 @@ class Server(ApiServer):
         await asyncio.Event().wait()
         yield "", {}
 
-    async def patch(self, resource: Json, change: Json, *, status: bool = False) -> Json:
+    async def patch_experiment(self, resource: Json, change: Json, *, status: bool = False) -> Json:
         self.resource = {**resource, **change}
         return self.resource
 
-    async def tell(self, resource: Json, reason: str, message: str, *, warning: bool, now: str) -> None:
+    async def create_event(self, resource: Json, reason: str, message: str, *, warning: bool, now: str) -> None:
         self.events.append((reason, message, warning))
 
 
@@ -62,12 +62,12 @@ DELETED = {**METADATA, "resourceVersion": "2", "deletionTimestamp": "2027-01-15T
 
 
 @asynccontextmanager
-async def operated(server: Server, clock: Clock) -> AsyncIterator[Experiments]:
+async def operated(server: Server, clock: Clock) -> AsyncIterator[ExperimentInformer]:
     """An operator that looks at the resource of this server."""
     metrics = OperatorMetrics()
-    experiments = Experiments(server, (), Troubles(), metrics.told)
-    operator = Operator(server, Client(["127.0.0.1:1"]), clock, experiments, metrics)
-    running = asyncio.gather(experiments.follow(), operator.run())
+    experiments = ExperimentInformer(server, (), DeduplicatingErrorLog(), metrics.record_watch_event)
+    operator = ExperimentController(server, Client(["127.0.0.1:1"]), clock, experiments, metrics)
+    running = asyncio.gather(experiments.run(), operator.run())
     yield experiments
     running.cancel()
 
@@ -136,7 +136,7 @@ async def test_a_schedule_is_deleted_at_once_and_not_when_it_is_looked_at_next(m
     server = Server({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
     async with operated(server, Still()) as experiments:
         await until(lambda: "message" in server.resource["status"], 60.0)
-        experiments.put(Resource({**server.resource, "metadata": DELETED}))
+        experiments.update(ExperimentResource({**server.resource, "metadata": DELETED}))
         await until(lambda: server.resource["metadata"]["finalizers"] == [], 60.0)
 
 
@@ -156,24 +156,24 @@ async def test_a_deleted_schedule_takes_the_task_along_that_it_has_just_started(
 ) -> None:
     due = replace(SCHEDULE, suspended=False, firings=(FiringView(1, "slow-web-1"),))
     answering(monkeypatch, schedule=due, suspend_schedule=SCHEDULE, delete_schedule=None)
-    resource = Resource({"metadata": DELETED, "spec": {"schedule": "0 2 * * *"}})
-    schedules = Schedules(Server({}), Client(["127.0.0.1:1"]), Bounds())
-    assert not await schedules.drop(resource, {}), "these tasks were read before it was suspended"
+    resource = ExperimentResource({"metadata": DELETED, "spec": {"schedule": "0 2 * * *"}})
+    schedules = ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy())
+    assert not await schedules.delete(resource, {}), "these tasks were read before it was suspended"
 
 
 async def test_a_change_that_is_refused_leaves_the_schedule_as_it_was(monkeypatch: pytest.MonkeyPatch) -> None:
     answering(monkeypatch, save_schedule=Refused("no room"))
     status = {"phase": "Scheduled", "observedGeneration": 0}
-    resource = Resource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
-    told = await Schedules(Server({}), Client(["127.0.0.1:1"]), Bounds()).keep(resource, 0.0)
+    resource = ExperimentResource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
+    told = await ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(resource, 0.0)
     assert (told.phase, told.message) == ("Refused", "no room; its schedule continues unchanged")
 
 
 async def test_a_resource_says_what_to_do_next_as_the_command_line_does(monkeypatch: pytest.MonkeyPatch) -> None:
     hint = "`raftchaos freeze list` says until when"
     answering(monkeypatch, save_schedule=Refused("no experiment may start now", hint=hint))
-    resource = Resource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}})
-    told = await Schedules(Server({}), Client(["127.0.0.1:1"]), Bounds()).keep(resource, 0.0)
+    resource = ExperimentResource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}})
+    told = await ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(resource, 0.0)
     assert told.message == f"no experiment may start now; {hint}"
 
 
@@ -183,7 +183,9 @@ async def test_an_experiment_that_is_applied_in_a_freeze_waits_for_its_end(monke
     freezes = (FreezeView("f", now_ms - 1, now_ms + 60_000, "a release"),)
     answering(monkeypatch, status=None, tasks=Tasks((), ""), submit=frozen, freezes=freezes)
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "spec": {"steps": []}}
-    server = Server({**document, "metadata": {**METADATA, "annotations": {TRACE: f"slow-web-{UID}"}}, "status": {}})
+    server = Server(
+        {**document, "metadata": {**METADATA, "annotations": {TASK_ANNOTATION: f"slow-web-{UID}"}}, "status": {}}
+    )
     async with operated(server, Still()):
         await until(lambda: bool(server.resource["status"].get("message")), 60.0)
     assert server.resource["status"]["message"] == "no experiment may start now: a release"
@@ -191,6 +193,6 @@ async def test_an_experiment_that_is_applied_in_a_freeze_waits_for_its_end(monke
 
 
 async def test_https_is_verified_however_it_is_spelled(tmp_path: Path) -> None:
-    with pytest.raises(MachineUnusable, match="cannot be used"):
-        async with ApiServer("HTTPS://kubernetes:6443", tmp_path):
+    with pytest.raises(HostEnvironmentError, match="cannot be used"):
+        async with ApiServerClient("HTTPS://kubernetes:6443", tmp_path):
             pass

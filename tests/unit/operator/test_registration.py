@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from raftchaos.errors import ApiServerFailed, MachineUnusable
-from raftchaos.identity.certificates import self_signed, split
+from raftchaos.errors import ApiServerFailed, HostEnvironmentError
+from raftchaos.identity.certificates import create_server_certificate, load_certificates
 from raftchaos.kubernetes import Json
-from raftchaos.operator.registration import Registration
-from raftchaos.operator.troubles import Troubles
+from raftchaos.operator.registration import WebhookRegistrar
+from raftchaos.operator.troubles import DeduplicatingErrorLog
 from tests.support.webhook_registry import FakeWebhookRegistry
 
 DAY = 24 * 3600.0
@@ -49,37 +49,37 @@ def shake(server: ssl.SSLContext, trusted: str, host: str) -> None:
 
 async def test_two_operators_are_both_trusted_and_renew_before_their_end() -> None:
     server, clock = FakeWebhookRegistry(), Clock()
-    both = [Registration(server, clock, Troubles(), None) for _ in range(2)]
+    both = [WebhookRegistrar(server, clock, DeduplicatingErrorLog(), None) for _ in range(2)]
     for one in both:
-        await one.look()
+        await one.refresh()
     for one in both:
-        await one.look()
-        shake(one.context, server.bundle, "raftchaos-operator.chaos.svc")
+        await one.refresh()
+        shake(one.tls_context, server.bundle, "raftchaos-operator.chaos.svc")
         with pytest.raises(ssl.SSLCertVerificationError):
-            shake(one.context, server.bundle, "another.chaos.svc")
+            shake(one.tls_context, server.bundle, "another.chaos.svc")
     assert server.writes == 2
     clock.now += 16 * DAY
-    await both[0].look()
-    assert len(split(server.bundle.encode())) == 3  # the old one may be in use for a moment
+    await both[0].refresh()
+    assert len(load_certificates(server.bundle.encode())) == 3  # the old one may be in use for a moment
     clock.now += 20 * DAY
-    await both[0].look()
-    assert len(split(server.bundle.encode())) == 2
+    await both[0].refresh()
+    assert len(load_certificates(server.bundle.encode())) == 2
 
 
 async def test_the_files_of_cert_manager_are_used_and_read_again(tmp_path: Path) -> None:
     server, clock = FakeWebhookRegistry(), Clock()
-    registration = Registration(server, clock, Troubles(), tmp_path)
-    with pytest.raises(MachineUnusable, match="no usable"):
-        await registration.look()
+    registration = WebhookRegistrar(server, clock, DeduplicatingErrorLog(), tmp_path)
+    with pytest.raises(HostEnvironmentError, match="no usable"):
+        await registration.refresh()
     for host in ("first.svc", "second.svc"):
-        key, certificate = self_signed([host], now=clock.now, seconds=DAY)
+        key, certificate = create_server_certificate([host], now=clock.now, seconds=DAY)
         (tmp_path / "tls.key").write_bytes(key)
         (tmp_path / "tls.crt").write_bytes(certificate)
-        await registration.look()
-        shake(registration.context, certificate.decode(), host)
+        await registration.refresh()
+        shake(registration.tls_context, certificate.decode(), host)
     (tmp_path / "tls.key").write_text("half")
-    await registration.look()
-    shake(registration.context, certificate.decode(), "second.svc")
+    await registration.refresh()
+    shake(registration.tls_context, certificate.decode(), "second.svc")
     assert "caBundle" not in server.config  # cert-manager sets it
 
 
@@ -88,7 +88,11 @@ async def test_without_a_webhook_the_port_has_a_certificate(monkeypatch: pytest.
         raise ApiServerFailed("no such thing", 404)
 
     monkeypatch.setattr(FakeWebhookRegistry, "get", missing)
-    registration = Registration(FakeWebhookRegistry(), Clock(), Troubles(), None)
-    await registration.look()
+    registration = WebhookRegistrar(FakeWebhookRegistry(), Clock(), DeduplicatingErrorLog(), None)
+    await registration.refresh()
     with pytest.raises(ssl.SSLCertVerificationError, match="self-signed"):
-        shake(registration.context, self_signed(["a"], now=time.time(), seconds=DAY)[1].decode(), "localhost")
+        shake(
+            registration.tls_context,
+            create_server_certificate(["a"], now=time.time(), seconds=DAY)[1].decode(),
+            "localhost",
+        )

@@ -24,7 +24,7 @@ def folder(path: Path) -> DiskHealth:
 def small_disk(tmp_path: Path) -> Iterator[Path]:
     """A disk of its own, with room for 100 files."""
     made = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={3 * limits.DISK_FREE},nr_inodes=100", "tmpfs", str(tmp_path)],
+        ["mount", "-t", "tmpfs", "-o", f"size={3 * limits.MIN_FREE_DISK_BYTES},nr_inodes=100", "tmpfs", str(tmp_path)],
         capture_output=True,
         check=False,
     )
@@ -42,7 +42,7 @@ def test_missing_inodes_are_told_before_there_are_none(small_disk: Path) -> None
         (small_disk / str(made)).touch()
         made += 1
     assert "inodes" in health.problems()[0]
-    for number in range(limits.INODES_FREE - 2):
+    for number in range(limits.MIN_FREE_INODES - 2):
         (small_disk / f"more {number}").touch()
     health.close()
 
@@ -56,7 +56,7 @@ def test_a_disk_that_has_become_read_only_is_told(small_disk: Path) -> None:
 
 def test_a_full_disk_is_told(small_disk: Path) -> None:
     health = folder(small_disk)
-    (small_disk / "filler").write_bytes(bytes(2 * limits.DISK_FREE + 2**20))
+    (small_disk / "filler").write_bytes(bytes(2 * limits.MIN_FREE_DISK_BYTES + 2**20))
     assert "free on the disk" in health.problems()[0]
     health.close()
 
@@ -89,12 +89,12 @@ def test_a_disk_that_fails_only_when_it_is_synced_is_told(tmp_path: Path, monkey
 
 def test_a_disk_that_stays_too_slow_to_vote_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     health = folder(tmp_path)
-    monkeypatch.setattr(limits, "DISK_SYNC", 0.01)
+    monkeypatch.setattr(limits, "MAX_DISK_SYNC_SECONDS", 0.01)
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: time.sleep(0.02))
     assert health.problems() == []
     assert health.problems() == [], "every disk is slow at times"
     assert "synced write" in health.problems()[0]
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: None)
-    monkeypatch.setattr(limits, "DISK_SYNC", 10.0)
+    monkeypatch.setattr(limits, "MAX_DISK_SYNC_SECONDS", 10.0)
     assert health.problems() == []
     health.close()

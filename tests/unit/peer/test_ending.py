@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.clock import SystemClock
-from raftchaos.errors import Conflict, MachineUnusable
+from raftchaos.errors import Conflict, HostEnvironmentError
 from raftchaos.model.nodes import Node
-from raftchaos.peer.ending import Ending
+from raftchaos.peer.ending import ShutdownMonitor
 
 _HANGS = """
 import asyncio, os, signal, time
@@ -52,15 +52,15 @@ class Replica(SimpleNamespace):
         super().__init__(name="a", stopped=asyncio.Event(), report_data_loss=self.data_losses.append, **fields)
 
 
-def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> Ending:
+def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMonitor:
     state = SimpleNamespace(nodes={node.name: node for node in nodes})
     machine: Any = SimpleNamespace(incompatible="", state=state)
-    return Ending(directory, replica, machine)
+    return ShutdownMonitor(directory, replica, machine)
 
 
 def test_a_peer_ends_when_a_copy_of_its_data_directory_was_started_later(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
-    identity = directory.begin("a", SystemClock())
+    identity = directory.begin_incarnation("a", SystemClock())
     mine = Node("a", identity.incarnation, identity.directory, "", "")
     later = replace(mine, incarnation=identity.incarnation + 10**10)  # its clock was ahead
     for node in (mine, replace(mine, incarnation=1), replace(later, directory="another"), replace(later, name="b")):
@@ -71,7 +71,9 @@ def test_a_peer_ends_when_a_copy_of_its_data_directory_was_started_later(tmp_pat
     directory.close()
     assert len(replica.data_losses) == 1, "it lacks what that start has confirmed"
     again = DataDirectory(tmp_path)
-    assert again.begin("a", SystemClock()).incarnation > later.incarnation, "a copy that was restored comes back"
+    assert again.begin_incarnation("a", SystemClock()).incarnation > later.incarnation, (
+        "a copy that was restored comes back"
+    )
     again.close()
 
 
@@ -81,14 +83,14 @@ def test_two_starts_from_copies_of_a_directory_differ_also_after_a_clock_that_wa
             return super().wall() + 3 * 3600
 
     original = DataDirectory(tmp_path / "original")
-    first = original.begin("a", Ahead()).incarnation
+    first = original.begin_incarnation("a", Ahead()).incarnation
     original.close()
     shutil.copytree(tmp_path / "original", tmp_path / "copy")
     starts = []
     for folder in ("original", "copy"):
         directory = DataDirectory(tmp_path / folder)
-        starts.append(directory.begin("a", SystemClock()).incarnation)
-        assert directory.previous == first
+        starts.append(directory.begin_incarnation("a", SystemClock()).incarnation)
+        assert directory.previous_incarnation == first
         directory.close()
     assert min(starts) > first
     assert starts[0] != starts[1]
@@ -96,7 +98,7 @@ def test_two_starts_from_copies_of_a_directory_differ_also_after_a_clock_that_wa
 
 def test_a_peer_ends_when_its_replica_stopped_while_it_started(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
-    failure = MachineUnusable("the disk is full")
+    failure = HostEnvironmentError("the disk is full")
     replica = Replica(removed=False, failure=failure, on_change=lambda _: None, on_applied=lambda _: None)
 
     async def live() -> None:
@@ -105,6 +107,6 @@ def test_a_peer_ends_when_its_replica_stopped_while_it_started(tmp_path: Path) -
             await ending(directory, replica).wait(running, asyncio.Event())
 
     replica.stopped.set()
-    with pytest.raises(MachineUnusable, match="the disk is full"):
+    with pytest.raises(HostEnvironmentError, match="the disk is full"):
         asyncio.run(live())
     directory.close()

@@ -7,19 +7,21 @@ import asyncio
 import pytest
 
 from raftchaos import limits
-from raftchaos.model.api.faults import SeenFault
-from raftchaos.peer.fault_look import FaultLooks
+from raftchaos.model.api.faults import ObservedFault
+from raftchaos.peer.fault_look import DriftChecker
 
 
 class Reader:
     """Reads back what it is told to, in place of an executor."""
 
     def __init__(self) -> None:
-        self.seen: tuple[SeenFault, ...] = ()
+        self.seen: tuple[ObservedFault, ...] = ()
         self.used: frozenset[str] | None = frozenset()
         self.looks: asyncio.Queue[frozenset[str] | None] = asyncio.Queue()
 
-    async def inventory(self, *, effects: bool = True, types: frozenset[str] | None = None) -> tuple[SeenFault, ...]:
+    async def inventory(
+        self, *, effects: bool = True, types: frozenset[str] | None = None
+    ) -> tuple[ObservedFault, ...]:
         assert not effects
         self.looks.put_nowait(types)
         return self.seen
@@ -31,47 +33,47 @@ class Reader:
         return () if self.used is None else ((run, "proxy:web"),)
 
 
-def seen(mark: str, *, journal: bool = True, run: str = "t/1/0/node-1/1") -> SeenFault:
-    return SeenFault(run, "latency", "proxy:web", journal, mark)
+def seen(mark: str, *, journal: bool = True, run: str = "t/1/0/node-1/1") -> ObservedFault:
+    return ObservedFault(run, "latency", "proxy:web", journal, mark)
 
 
 @pytest.mark.parametrize(
     ("one", "leased", "mismatches", "orphans"),
     [
         (seen(""), True, (), 0),
-        (seen(SeenFault.DORMANT), True, (), 0),
-        (seen(SeenFault.MISSING), True, ("missing",), 0),
-        (seen(SeenFault.UNREADABLE), False, ("unreadable",), 0),
-        (seen(SeenFault.LEFT_OVER, journal=False), True, ("leftOver",), 1),
+        (seen(ObservedFault.DORMANT), True, (), 0),
+        (seen(ObservedFault.MISSING), True, ("missing",), 0),
+        (seen(ObservedFault.UNREADABLE), False, ("unreadable",), 0),
+        (seen(ObservedFault.LEFT_OVER, journal=False), True, ("leftOver",), 1),
         (seen(""), False, (), 1),
         (seen("", run="toxiproxy:1"), False, (), 0),
     ],
 )
 def test_a_disagreement_counts_when_it_is_seen_twice(
-    one: SeenFault, leased: bool, mismatches: tuple[str, ...], orphans: int
+    one: ObservedFault, leased: bool, mismatches: tuple[str, ...], orphans: int
 ) -> None:
-    looks = FaultLooks(Reader(), lambda: leased)  # type: ignore[arg-type]
-    looks.take((one,))
-    assert (looks.newest.mismatches, looks.newest.orphans) == ((), 0)
-    looks.take((one,))
-    assert (looks.newest.mismatches, looks.newest.orphans) == (mismatches, orphans)
-    assert looks.newest.seen == (one,)
-    looks.take(())
-    assert (looks.newest.mismatches, looks.newest.orphans) == ((), 0)
+    looks = DriftChecker(Reader(), lambda: leased)  # type: ignore[arg-type]
+    looks.record_scan((one,))
+    assert (looks.latest.mismatches, looks.latest.orphans) == ((), 0)
+    looks.record_scan((one,))
+    assert (looks.latest.mismatches, looks.latest.orphans) == (mismatches, orphans)
+    assert looks.latest.observed == (one,)
+    looks.record_scan(())
+    assert (looks.latest.mismatches, looks.latest.orphans) == ((), 0)
 
 
 def test_a_type_that_was_not_looked_at_is_not_judged() -> None:
-    looks = FaultLooks(Reader(), lambda: True)  # type: ignore[arg-type]
-    looks.take((seen(SeenFault.MISSING),))
-    looks.take((), frozenset({"partition"}))
-    looks.take((seen(SeenFault.MISSING),), frozenset({"latency"}))
-    assert looks.newest.mismatches == ("missing",)
+    looks = DriftChecker(Reader(), lambda: True)  # type: ignore[arg-type]
+    looks.record_scan((seen(ObservedFault.MISSING),))
+    looks.record_scan((), frozenset({"partition"}))
+    looks.record_scan((seen(ObservedFault.MISSING),), frozenset({"latency"}))
+    assert looks.latest.mismatches == ("missing",)
 
 
 async def test_it_looks_often_at_what_is_on_and_seldom_at_everything(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "FAULT_LOOK", 0.01)
+    monkeypatch.setattr(limits, "DRIFT_CHECK_INTERVAL", 0.01)
     reader = Reader()
-    looking = asyncio.get_running_loop().create_task(FaultLooks(reader, lambda: True).run())  # type: ignore[arg-type]
+    looking = asyncio.get_running_loop().create_task(DriftChecker(reader, lambda: True).run())  # type: ignore[arg-type]
     try:
         async with asyncio.timeout(10):
             assert await reader.looks.get() is None

@@ -11,16 +11,16 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.commands import Command, RegisterNode, TrustAuthority, encode
 from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.state import ClusterState
-from raftchaos.identity.certificates import Authority, new_key, pem_of, request_for
+from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
 from raftchaos.peer.identity import PeerIdentity
-from raftchaos.peer.keeper import AskCertificate, Certificate, IdentityKeeper, Key
+from raftchaos.peer.keeper import CaKeyResponse, CertificateManager, CertificateRequest, CertificateResponse
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
-from tests.support.tls.peer_identities import CLUSTER, Wall, certify, founder, let_in, peer
+from tests.support.tls.peer_identities import CLUSTER, FakeWallClock, certify, founder, join_cluster, peer
 from tests.support.waiting import until
 
 DUE = 4 * 24 * 3600.0
@@ -43,19 +43,19 @@ class World:
     """Peers a, which founded the cluster, and b, which votes if it is said so."""
 
     def __init__(self, folder: Path, *, voters: str) -> None:
-        self.clock, self.network = Wall(), InMemoryNetwork()
+        self.clock, self.network = FakeWallClock(), InMemoryNetwork()
         self.identities = {"a": founder(folder, clock=self.clock), "b": peer(folder, "b", self.clock)}
-        let_in(self.identities["a"], self.identities["b"])
+        join_cluster(self.identities["a"], self.identities["b"])
         self.machines = {name: ReplicatedState() for name in "ab"}
         self.logs = {name: Log(name, self.machines[name], self.network, voter=name in voters) for name in "ab"}
         self.keepers = {name: self._keeper(name) for name in "ab"}
 
-    def _keeper(self, name: str) -> IdentityKeeper:
+    def _keeper(self, name: str) -> CertificateManager:
         log = self.logs[name]
         machine, directory = self.machines[name], self.identities[name].directory_id
         clock = LogClock(self.clock, machine)
-        return IdentityKeeper(
-            self.identities[name], ThisPeer(name, 1, directory, log=log, machine=machine, clock=clock)
+        return CertificateManager(
+            self.identities[name], PeerContext(name, 1, directory, log=log, machine=machine, clock=clock)
         )
 
     @property
@@ -84,34 +84,34 @@ def serial(identity: PeerIdentity) -> int:
     return identity.certificate.serial_number
 
 
-async def rotation(world: World) -> Authority:
+async def rotation(world: World) -> CertificateAuthority:
     """A new CA whose key a alone has, proposed."""
-    made = Authority.create(CLUSTER)
+    made = CertificateAuthority.create(CLUSTER)
     world.identities["a"].folder.write_authority(made)
-    await world.write(TrustAuthority(made.fingerprint, pem_of(made.certificate).decode()))
+    await world.write(TrustAuthority(made.fingerprint, certificate_to_pem(made.certificate).decode()))
     return made
 
 
 async def test_late_and_foreign_certificates_are_not_taken(tmp_path: Path) -> None:
     world = World(tmp_path, voters="a")
     first, second, log = world.identities["a"], world.identities["b"], world.logs["b"]
-    foreign = certify(first, second, request=request_for(new_key(), "b").decode())
+    foreign = certify(first, second, request=create_csr(new_key(), "b").decode())
     async with world.running("a", "b"):
         before = serial(second)
-        world.logs["a"].lost.add(Certificate.__name__)
+        world.logs["a"].lost.add(CertificateResponse.__name__)
         world.clock.now += DUE
-        await until(lambda: AskCertificate.__name__ in log.sent)
-        log._deliver("a", {"type": Certificate.__name__, "chain": foreign})
-        log._deliver("a", {"type": Certificate.__name__, "chain": "nonsense"})
+        await until(lambda: CertificateRequest.__name__ in log.sent)
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": foreign})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": "nonsense"})
         assert serial(second) == before
-        log._deliver("a", {"type": Certificate.__name__, "chain": certify(first, second)})
-        log._deliver("a", {"type": Certificate.__name__, "chain": foreign})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": certify(first, second)})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": foreign})
         await until(lambda: serial(second) != before)
-        good = second.folder.peer.read_bytes()
-        log._deliver("a", {"type": Certificate.__name__, "chain": foreign})
-        log._deliver("a", {"type": Certificate.__name__, "chain": certify(first, second)})
+        good = second.folder.peer_file.read_bytes()
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": foreign})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": certify(first, second)})
         await asyncio.sleep(0.3)
-        assert second.folder.peer.read_bytes() == good
+        assert second.folder.peer_file.read_bytes() == good
 
 
 async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -
     second = world.identities["b"]
     async with world.running("a", "b"):
         await until(lambda: second.signer() is not None and world.state.access.identities["b"].trusts)
-        world.logs["a"].lost.add(Key.__name__)
+        world.logs["a"].lost.add(CaKeyResponse.__name__)
         new = await rotation(world)
         await until(lambda: new.certificate in second.folder.authorities())
         await until(lambda: new.fingerprint in world.state.access.identities["a"].trusts)
@@ -136,11 +136,11 @@ async def test_a_state_that_is_older_than_the_disk_changes_nothing_on_it(tmp_pat
     first = world.identities["a"]
     async with world.running("a", "b"):
         pass
-    old, new = first.signer(), Authority.create(CLUSTER)
+    old, new = first.signer(), CertificateAuthority.create(CLUSTER)
     assert old is not None
     first.folder.write_authorities([old.certificate, new.certificate])
     first.folder.write_authority(new)
-    first.folder.write_authority(Authority.create(CLUSTER))  # one that came to nothing
+    first.folder.write_authority(CertificateAuthority.create(CLUSTER))  # one that came to nothing
     first.reload()
     world.network.partition(["a"], ["b"])
     keeping = asyncio.create_task(world.keepers["a"].run())
@@ -164,7 +164,7 @@ async def test_a_renewal_that_fails_is_told_once_and_ends_nothing(
     first = world.identities["a"]
     failures: list[Exception] = []
 
-    def fail(authority: Authority) -> None:
+    def fail(authority: CertificateAuthority) -> None:
         failures.append(OSError("no space left") if len(failures) < 3 else ValueError("a defect"))
         raise failures[-1]
 

@@ -21,7 +21,7 @@ async def test_a_peer_that_is_cut_off_takes_nobody_for_lost(monkeypatch: pytest.
         looks.append(leased)
         return leased
 
-    monkeypatch.setattr(lost_nodes, "_LOOK", 0.01)
+    monkeypatch.setattr(lost_nodes, "_POLL_INTERVAL_SECONDS", 0.01)
     monkeypatch.setattr(lost_nodes, "_revert", lambda there: reverted.append(there) or {})
     looking = asyncio.create_task(lost_nodes.revert_for_lost_nodes("here", lambda: {"here": here, "gone": gone}, lease))
     await until(lambda: len(looks) > 2)

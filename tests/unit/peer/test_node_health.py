@@ -8,19 +8,19 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.core.measures.cells import Cell
-from raftchaos.core.measures.health import SICK
+from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.measures.health import MIN_HEALTHY_SCORE
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import RunStatus
 from raftchaos.peer.health import NodeHealth
-from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_clock import FakeClock
 
 
 async def test_a_machine_that_has_no_file_left_to_open_leaves_its_fullness_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    clock = SteppedClock()
+    clock = FakeClock()
     health = NodeHealth("n", tmp_path, clock=clock, analyst=AnalystProcess(tmp_path, "n", clock), reverting=list)
 
     def full() -> dict[str, float]:
@@ -28,24 +28,24 @@ async def test_a_machine_that_has_no_file_left_to_open_leaves_its_fullness_unkno
 
     monkeypatch.setattr(health._machine, "read", full)
     counts = {"type": {"request": (10, 0)}}
-    health.take(Cell(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
-    clock.now += limits.HEALTH_SPAN
-    health.look()
-    assert (health.reading.number, health.reading.score) == (1, 100.0)
+    health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
+    clock.now += limits.HEALTH_SAMPLE_SECONDS
+    health.tick()
+    assert (health.sample.number, health.sample.score) == (1, 100.0)
     found = health.score()
     assert found is not None
     assert "saturation" in found.unknown
 
 
 async def test_what_goes_wrong_under_a_fault_is_explained_by_it(tmp_path: Path) -> None:
-    clock = SteppedClock()
+    clock = FakeClock()
     health = NodeHealth("n", tmp_path, clock=clock, analyst=AnalystProcess(tmp_path, "n", clock), reverting=list)
 
     def span(errors: int) -> None:
         counts = {"type": {"request": (10, errors)}}
-        health.take(Cell(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
-        clock.now += limits.HEALTH_SPAN
-        health.look()
+        health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
+        clock.now += limits.HEALTH_SAMPLE_SECONDS
+        health.tick()
 
     def scores() -> list[float | None]:
         found = health.score(), health.score(unexplained=True)
@@ -56,7 +56,7 @@ async def test_what_goes_wrong_under_a_fault_is_explained_by_it(tmp_path: Path) 
         span(errors=10)  # the fault ends within the second one
     whole, unexplained = scores()
     assert whole is not None
-    assert whole < SICK
+    assert whole < MIN_HEALTHY_SCORE
     assert unexplained is None
     span(errors=10)
     span(errors=10)

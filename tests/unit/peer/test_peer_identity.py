@@ -13,13 +13,22 @@ from cryptography import x509
 
 from raftchaos import limits
 from raftchaos.core.state import ClusterState
-from raftchaos.errors import DataCorrupt, MachineUnusable, Refused, UsageError
-from raftchaos.identity.certificates import Authority, digest_of_key, fingerprint_of, new_key, request_for
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused, UsageError
+from raftchaos.identity.certificates import CertificateAuthority, create_csr, fingerprint_of, new_key, public_key_digest
 from raftchaos.identity.tokens import new_join_token
 from raftchaos.model.api.cluster import JoinBody
-from raftchaos.peer.access import Access
-from raftchaos.peer.start import JOIN_TOKEN, run_peer
-from tests.support.tls.peer_identities import CLUSTER, Wall, authorities_of, certify, founder, let_in, peer, settings
+from raftchaos.peer.access import AccessManager
+from raftchaos.peer.start import JOIN_TOKEN_VARIABLE, run_peer
+from tests.support.tls.peer_identities import (
+    CLUSTER,
+    FakeWallClock,
+    authorities_of,
+    certify,
+    founder,
+    join_cluster,
+    peer,
+    settings,
+)
 
 AT_FIRST: Any = SimpleNamespace(state=ClusterState())
 """A peer before the first command."""
@@ -31,9 +40,9 @@ def key_in(certificate: x509.Certificate) -> object:
 
 def test_a_peer_that_asks_twice_has_one_key_and_goes_on_with_its_contexts(tmp_path: Path) -> None:
     first, joiner = founder(tmp_path), peer(tmp_path, "b")
-    let_in(first, joiner)
+    join_cluster(first, joiner)
     contexts, leaf, key = joiner.contexts, joiner.contexts.leaf, key_in(joiner.certificate)
-    let_in(first, joiner)
+    join_cluster(first, joiner)
     assert joiner.contexts is contexts  # the ports and the Raft connections have it
     assert contexts.leaf != leaf
     assert key_in(joiner.certificate) == key
@@ -45,30 +54,30 @@ def test_a_peer_that_asks_twice_has_one_key_and_goes_on_with_its_contexts(tmp_pa
 @pytest.mark.parametrize("wrong", ["key", "name", "directory", "authority"])
 def test_a_certificate_that_is_not_for_this_peer_is_not_taken(tmp_path: Path, wrong: str) -> None:
     first, joiner = founder(tmp_path), peer(tmp_path, "b")
-    let_in(first, joiner)
+    join_cluster(first, joiner)
     (tmp_path / "elsewhere").mkdir()
     answers = {
-        "key": lambda: certify(first, joiner, request=request_for(new_key(), "b").decode()),
+        "key": lambda: certify(first, joiner, request=create_csr(new_key(), "b").decode()),
         "name": lambda: certify(first, joiner, name="a"),
         "directory": lambda: certify(first, joiner, directory="f" * 32),
         "authority": lambda: certify(founder(tmp_path / "elsewhere"), joiner),
     }
-    before = joiner.folder.peer.read_bytes()
+    before = joiner.folder.peer_file.read_bytes()
     with pytest.raises(Refused):
-        joiner.take(answers[wrong]())
+        joiner.install_certificate(answers[wrong]())
     with pytest.raises(Refused):
-        joiner.joined(CLUSTER, answers[wrong](), authorities_of(first))
-    assert joiner.folder.peer.read_bytes() == before
-    joiner.take(certify(first, joiner))
-    assert joiner.folder.peer.read_bytes() != before
+        joiner.accept_join(CLUSTER, answers[wrong](), authorities_of(first))
+    assert joiner.folder.peer_file.read_bytes() == before
+    joiner.install_certificate(certify(first, joiner))
+    assert joiner.folder.peer_file.read_bytes() != before
 
 
 @pytest.mark.parametrize("signs", [False, True])
 def test_a_restart_while_the_ca_is_replaced_signs_with_the_one_that_others_trust(tmp_path: Path, signs: bool) -> None:
-    clock = Wall()
+    clock = FakeWallClock()
     first = founder(tmp_path, clock=clock)
     old = first.signer()
-    new = Authority.create(CLUSTER)
+    new = CertificateAuthority.create(CLUSTER)
     assert old is not None
     first.folder.write_authorities([old.certificate, new.certificate])
     first.folder.write_authority(new)
@@ -83,9 +92,9 @@ def test_a_restart_while_the_ca_is_replaced_signs_with_the_one_that_others_trust
 
 def test_a_peer_without_the_key_of_the_ca_goes_on_with_a_certificate_that_has_ended(tmp_path: Path) -> None:
     """The others know it, whatever the dates in its certificate; one of them signs it another one."""
-    clock = Wall()
+    clock = FakeWallClock()
     first, joiner = founder(tmp_path, clock=clock), peer(tmp_path, "b", clock)
-    let_in(first, joiner)
+    join_cluster(first, joiner)
     for away in (40, -80):
         clock.now += away * 24 * 3600
         again = peer(tmp_path, "b", clock)
@@ -94,13 +103,13 @@ def test_a_peer_without_the_key_of_the_ca_goes_on_with_a_certificate_that_has_en
 
 
 def test_a_peer_whose_clock_differs_by_days_from_that_of_the_signer_does_not_ask_without_end(tmp_path: Path) -> None:
-    clock = Wall()
+    clock = FakeWallClock()
     first, joiner = founder(tmp_path), peer(tmp_path, "b", clock)
-    let_in(first, joiner)
+    join_cluster(first, joiner)
     clock.now += 10 * 24 * 3600
     assert joiner.renewal_due()
-    joiner.take(certify(first, joiner))
-    assert joiner.valid.renewal_due(clock.now)
+    joiner.install_certificate(certify(first, joiner))
+    assert joiner.validity.is_renewal_due(clock.now)
     assert not joiner.renewal_due()
 
 
@@ -112,7 +121,7 @@ def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, mon
     """As an observer has none: nobody could join the cluster that it goes on with alone, nor sign its certificate. Also
     if it is killed amid that."""
     first, observer = founder(tmp_path), peer(tmp_path, "b")
-    let_in(first, observer)
+    join_cluster(first, observer)
     assert observer.signer() is None
     killed = peer(tmp_path, "b")
     with monkeypatch.context() as amid:
@@ -132,9 +141,9 @@ def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, mon
 
 def test_a_certificate_that_its_ca_has_not_signed_like_that_is_damaged(tmp_path: Path) -> None:
     first, joiner = founder(tmp_path), peer(tmp_path, "b")
-    let_in(first, joiner)
+    join_cluster(first, joiner)
     (tmp_path / "elsewhere").mkdir()
-    joiner.folder.write_peer(certify(founder(tmp_path / "elsewhere"), joiner, name="x").encode())
+    joiner.folder.write_certificate(certify(founder(tmp_path / "elsewhere"), joiner, name="x").encode())
     with pytest.raises(DataCorrupt, match=r"peer\.pem is damaged: the certificate is for another peer"):
         peer(tmp_path, "b").resume(CLUSTER)
 
@@ -144,11 +153,11 @@ def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admis
     where = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
     for identity, request, told in (
         (first, "", "has a CA of its own"),
-        (None, joiner.request(), "runs with --insecure"),
+        (None, joiner.certificate_request(), "runs with --insecure"),
     ):
-        access = Access(AT_FIRST, identity)
+        access = AccessManager(AT_FIRST, identity)
         with pytest.raises(Refused, match=f"this cluster {told}, and b requests"):
-            access.check(JoinBody(*where, request=request))
+            access.validate_join(JoinBody(*where, request=request))
 
 
 async def test_a_disk_that_hangs_keeps_nobody_waiting_for_a_new_ca(
@@ -158,8 +167,8 @@ async def test_a_disk_that_hangs_keeps_nobody_waiting_for_a_new_ca(
     monkeypatch.setattr(first.folder, "write_authority", lambda authority: written.wait(60))
     monkeypatch.setattr(limits, "WRITE_TIMEOUT", 0.05)
     try:
-        with pytest.raises(MachineUnusable, match="nothing changed"):
-            await Access(AT_FIRST, first).rotate()
+        with pytest.raises(HostEnvironmentError, match="nothing changed"):
+            await AccessManager(AT_FIRST, first).rotate_ca()
     finally:
         written.set()
 
@@ -173,7 +182,7 @@ def test_a_file_with_a_join_token_that_others_may_read_is_refused(tmp_path: Path
     file.write_text(token.text)
     file.chmod(0o644)
     joiner = peer(tmp_path, "b", **{"token-file": str(file)})
-    with pytest.raises(MachineUnusable) as error:
+    with pytest.raises(HostEnvironmentError) as error:
         joiner.join_token()
     assert error.value.hint == f"chmod 600 {file}"
     file.chmod(0o600)
@@ -184,10 +193,10 @@ def test_a_join_token_leaves_the_environment_even_if_it_is_not_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "file").write_text("")
-    monkeypatch.setenv(JOIN_TOKEN, "rcj1.x.y")
-    with pytest.raises(MachineUnusable):
+    monkeypatch.setenv(JOIN_TOKEN_VARIABLE, "rcj1.x.y")
+    with pytest.raises(HostEnvironmentError):
         run_peer(settings(tmp_path / "file", "b"))
-    assert JOIN_TOKEN not in os.environ
+    assert JOIN_TOKEN_VARIABLE not in os.environ
 
 
 # ---- what is looked at before anything is written
@@ -198,13 +207,13 @@ def test_a_join_token_leaves_the_environment_even_if_it_is_not_used(
 )
 def test_a_join_that_cannot_be_signed_is_refused_before_admission(tmp_path: Path, wrong: dict[str, object]) -> None:
     first, joiner = founder(tmp_path), peer(tmp_path, "b")
-    access = Access(AT_FIRST, first)
-    good: dict[str, object] = {"request": joiner.request(), "hosts": ("host.example", "10.0.0.1")}
+    access = AccessManager(AT_FIRST, first)
+    good: dict[str, object] = {"request": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
     where = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
-    key = access.check(JoinBody(*where, **good))  # type: ignore[arg-type]
-    assert key == digest_of_key(joiner.folder.key().public_key())
+    key = access.validate_join(JoinBody(*where, **good))  # type: ignore[arg-type]
+    assert key == public_key_digest(joiner.folder.key().public_key())
     with pytest.raises(UsageError):
-        access.check(JoinBody(*where, **{**good, **wrong}))  # type: ignore[arg-type]
+        access.validate_join(JoinBody(*where, **{**good, **wrong}))  # type: ignore[arg-type]
 
 
 def test_the_fingerprint_of_a_cluster_is_that_of_its_ca(tmp_path: Path) -> None:

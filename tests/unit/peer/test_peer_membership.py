@@ -9,20 +9,20 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.agent.data_directory import DataDirectory, Identity
+from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.clock import SystemClock
 from raftchaos.config import peer_settings
 from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.nodes import Node
-from raftchaos.peer.membership import PeerReplica, is_let_in, open_replica
+from raftchaos.peer.membership import PeerReplica, is_admitted, open_replica
 from raftchaos.subprocesses.launch import free_port
 from tests.support.consensus.virtual_cluster import append_entries
 from tests.support.waiting import until
 
-NEW = Identity("b", "cluster", member=True, voted=False, directory="new", incarnation=1)
+NEW = StoredIdentity("b", "cluster", member=True, voted=False, directory="new", incarnation=1)
 NODE = Node("b", 0, "new", "127.0.0.1:1", "127.0.0.1:2")
 
 
@@ -43,23 +43,23 @@ async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_pat
     receive_change(replica, "add", "a")
     receive_change(replica, "add", "b")
     assert replica.is_member  # so says what it has of the log: one of its name was, before it was removed
-    assert not is_let_in(replica, NEW)
+    assert not is_admitted(replica, NEW)
     replica.nodes = lambda: {"b": replace(NODE, directory="old")}
-    assert not is_let_in(replica, NEW)
+    assert not is_admitted(replica, NEW)
     receive_change(replica, "rem", "b")
     replica.nodes = lambda: {"b": NODE}
-    assert not is_let_in(replica, NEW)
+    assert not is_admitted(replica, NEW)
     receive_change(replica, "add", "b", committed=False)
-    assert not is_let_in(replica, NEW)
+    assert not is_admitted(replica, NEW)
     receive_change(replica, "add", "c")
-    assert is_let_in(replica, NEW)
+    assert is_admitted(replica, NEW)
     await replica.close()
 
 
 async def test_one_that_was_let_in_before_is_a_member(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path / "other"), ReplicatedState(), members={"a": "127.0.0.1:1"})
     receive_change(replica, "add", "b", committed=False)
-    assert is_let_in(replica, replace(NEW, voted=True))
+    assert is_admitted(replica, replace(NEW, voted=True))
     await replica.close()
 
 
@@ -71,8 +71,8 @@ async def test_no_cluster_is_founded_if_a_port_is_taken(tmp_path: Path) -> None:
             {**flags, "toxiproxy-listen": address, "name": "node-1", "data-dir": str(tmp_path), "insecure": True}
         )
         directory = DataDirectory(tmp_path)
-        directory.begin("node-1", SystemClock())
-        with pytest.raises(MachineUnusable, match=address):
+        directory.begin_incarnation("node-1", SystemClock())
+        with pytest.raises(HostEnvironmentError, match=address):
             await open_replica(settings, directory, ReplicatedState(), None)
         assert directory.identity is not None
         assert not directory.identity.cluster

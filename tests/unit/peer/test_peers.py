@@ -13,11 +13,11 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.callers import CALLER, Caller
-from raftchaos.core.service_records import Gathered
+from raftchaos.core.service_records import FanoutResult
 from raftchaos.errors import Busy
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.roles import Role
-from raftchaos.peer.peers import Peers
+from raftchaos.peer.peers import PeerFanout
 
 PROBLEM = b'{"code": "busy", "detail": "not\\u001b[31m now", "status": 503}'
 
@@ -34,7 +34,7 @@ def node(name: str, port: int) -> Any:
 
 
 @asynccontextmanager
-async def serving(answers: dict[str, bytes | None]) -> AsyncIterator[Peers]:
+async def serving(answers: dict[str, bytes | None]) -> AsyncIterator[PeerFanout]:
     """Peers whose others answer this, each at a port of its own; None: nothing, ever."""
     nodes: dict[str, Any] = {"me": node("me", 1)}
     servers = []
@@ -56,15 +56,15 @@ async def serving(answers: dict[str, bytes | None]) -> AsyncIterator[Peers]:
         nodes[name] = node(name, server.sockets[0].getsockname()[1])
     me: Any = SimpleNamespace(name="me", state=SimpleNamespace(nodes=nodes))
     try:
-        yield Peers(me, None)
+        yield PeerFanout(me, None)
     finally:
         for server in servers:
             server.close()
 
 
 async def test_who_answers_nonsense_or_nothing_is_told_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PEERS_PATIENCE", 1.5)
-    monkeypatch.setattr(limits, "PEER_ANSWER", 1000)
+    monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.5)
+    monkeypatch.setattr(limits, "MAX_PEER_RESPONSE_BYTES", 1000)
     answers = {
         "good": said("200 OK", b"\x00anything"),
         "large": said("200 OK", b"x" * 2000),
@@ -74,8 +74,8 @@ async def test_who_answers_nonsense_or_nothing_is_told_with_the_reason(monkeypat
         "silent": None,
     }
     async with serving(answers) as peers:
-        found = await peers.ask("health", {})
-        only = await peers.ask("health", {}, {"good", "me", "gone"})
+        found = await peers.query_all("health", {})
+        only = await peers.query_all("health", {}, {"good", "me", "gone"})
     assert found.answers == {"good": b"\x00anything"}
     assert set(found.unanswered) == set(answers) - {"good"}
     assert "more than 1000 bytes" in found.unanswered["large"]
@@ -89,52 +89,52 @@ async def test_who_answers_nonsense_or_nothing_is_told_with_the_reason(monkeypat
 async def test_a_peer_that_cannot_answer_now_holds_nobody_up() -> None:
     """It is asked once: whoever waits for all is told at once, and may ask again."""
     answers = {"good": said("200 OK", b"anything"), "busy": said("503 Service Unavailable", PROBLEM), "strange": b"SSH"}
-    async with serving(answers) as peers, asyncio.timeout(limits.PEERS_PATIENCE / 3):
-        found = await peers.ask("health", {})
+    async with serving(answers) as peers, asyncio.timeout(limits.FANOUT_TIMEOUT / 3):
+        found = await peers.query_all("health", {})
     assert (set(found.answers), set(found.unanswered)) == ({"good"}, {"busy", "strange"})
 
 
 async def test_failed_peers_take_nobodys_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PEERS_PATIENCE", 1.5)
-    monkeypatch.setattr(limits, "PEERS_AT_ONCE", 1)
+    monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.5)
+    monkeypatch.setattr(limits, "FANOUT_CONCURRENCY", 1)
     async with serving({"failed-1": None, "failed-2": None, "good": said("200 OK", b"anything")}) as peers:
-        found = await peers.ask("health", {})
+        found = await peers.query_all("health", {})
     assert found.answers == {"good": b"anything"}
     assert set(found.unanswered) == {"failed-1", "failed-2"}
     assert found.unanswered["failed-2"] == "it was not contacted within 1.5 s"
 
 
 async def test_all_answers_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PEERS_ANSWERS", 1500)
+    monkeypatch.setattr(limits, "MAX_FANOUT_BYTES", 1500)
     async with serving({name: said("200 OK", b"x" * 1000) for name in "abc"}) as peers:
-        found = await peers.ask("health", {})
+        found = await peers.query_all("health", {})
     assert len(found.answers) == 1
     assert all("request a shorter time range" in reason for reason in found.unanswered.values())
 
 
 async def test_questions_to_all_are_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PEERS_PATIENCE", 1.0)
+    monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.0)
     async with serving({"silent": None}) as peers:
         async with asyncio.TaskGroup() as group:
-            for _ in range(limits.PEERS_QUESTIONS):
-                group.create_task(peers.ask("health", {}))
+            for _ in range(limits.MAX_FANOUT_QUERIES):
+                group.create_task(peers.query_all("health", {}))
             await asyncio.sleep(0)
             with pytest.raises(Busy, match="requests of this kind"):
-                await peers.ask("health", {})
-        assert (await peers.ask("health", {})).answers == {}
+                await peers.query_all("health", {})
+        assert (await peers.query_all("health", {})).answers == {}
 
 
 async def test_who_only_reads_takes_no_question_from_an_operator(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PEERS_PATIENCE", 1.0)
+    monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.0)
 
-    def ask(peers: Peers, name: str, role: Role) -> asyncio.Task[Gathered]:
+    def ask(peers: PeerFanout, name: str, role: Role) -> asyncio.Task[FanoutResult]:
         context = copy_context()
         context.run(CALLER.set, Caller(name, role, "", f"token:{name}"))
-        return asyncio.create_task(peers.ask("health", {}), context=context)
+        return asyncio.create_task(peers.query_all("health", {}), context=context)
 
     async with serving({"silent": None}) as peers:
-        viewers = [ask(peers, f"viewer-{number}", Role.VIEWER) for number in range(limits.PEERS_QUESTIONS)]
+        viewers = [ask(peers, f"viewer-{number}", Role.VIEWER) for number in range(limits.MAX_FANOUT_QUERIES)]
         operators = [ask(peers, name, Role.OPERATOR) for name in ("anna", "bert")]
         late = ask(peers, "viewer-9", Role.VIEWER)
         found = await asyncio.gather(*viewers, *operators, late, return_exceptions=True)
-    assert [type(one) for one in found] == [Busy, Busy, Gathered, Gathered, Gathered, Busy]
+    assert [type(one) for one in found] == [Busy, Busy, FanoutResult, FanoutResult, FanoutResult, Busy]

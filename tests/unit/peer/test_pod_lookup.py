@@ -10,17 +10,17 @@ from raftchaos.errors import Refused
 from raftchaos.kubernetes import NODE_LABEL, Kubernetes
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.nodes import Node
-from raftchaos.model.pod_probes import GRPC, PodProbe
+from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.model.resolved import PodRule, ResolvedOrchestration
-from raftchaos.peer.pod_lookup import CONSENT, choose, with_pods
+from raftchaos.peer.pod_lookup import CONSENT_ANNOTATION, choose_pods, resolve_pods
 
 PEERS = {"worker-1": "node-1", "worker-2": "node-2"}
-OPEN = {"metadata": {"annotations": {CONSENT: "enabled"}}}
+OPEN = {"metadata": {"annotations": {CONSENT_ANNOTATION: "enabled"}}}
 RULE = PodRule("shop", {"app": "web"})
 
 
 def pod(name: str, *, says: str = "", node: str = "worker-1", phase: str = "Running", **more: Any) -> dict[str, Any]:
-    annotations = {CONSENT: says} if says else None
+    annotations = {CONSENT_ANNOTATION: says} if says else None
     spec = {"nodeName": node, "containers": [{"name": "web"}, {"name": "proxy"}]}
     return {
         "metadata": {"name": name, "uid": f"uid-{name}", "annotations": annotations, **more},
@@ -30,7 +30,7 @@ def pod(name: str, *, says: str = "", node: str = "worker-1", phase: str = "Runn
 
 
 def names(rule: PodRule, pods: list[dict[str, Any]], seed: int = 7) -> list[str]:
-    return [each.name for each in choose(rule, OPEN, pods, [], seed, PEERS)]
+    return [each.name for each in choose_pods(rule, OPEN, pods, [], seed, PEERS)]
 
 
 def test_one_is_chosen_unless_more_are_wanted_and_few_are_among_many() -> None:
@@ -57,10 +57,10 @@ def test_only_who_allows_faults_has_them() -> None:
     everybody = PodRule("shop", {"app": "web"}, percent=100)
     assert names(everybody, pods) == ["a", "b"]
     closed: dict[str, Any] = {"metadata": {}}
-    assert [each.name for each in choose(everybody, closed, pods, [], 7, PEERS)] == ["a"]
+    assert [each.name for each in choose_pods(everybody, closed, pods, [], 7, PEERS)] == ["a"]
     with pytest.raises(Refused, match="allows faults") as refused:
-        choose(everybody, closed, pods[1:], [], 7, PEERS)
-    assert f"{CONSENT}=enabled" in refused.value.hint
+        choose_pods(everybody, closed, pods[1:], [], 7, PEERS)
+    assert f"{CONSENT_ANNOTATION}=enabled" in refused.value.hint
 
 
 def test_what_does_not_run_or_is_about_to_end_is_none() -> None:
@@ -70,9 +70,9 @@ def test_what_does_not_run_or_is_about_to_end_is_none() -> None:
 
 
 def test_a_pod_has_a_container_and_a_node_of_the_cluster() -> None:
-    (found,) = choose(RULE, OPEN, [pod("a", node="worker-2")], [], 7, PEERS)
+    (found,) = choose_pods(RULE, OPEN, [pod("a", node="worker-2")], [], 7, PEERS)
     assert (str(found), found.uid, found.container, found.node) == ("shop/a", "uid-a", "web", "node-2")
-    (found,) = choose(PodRule("shop", {"app": "web"}, container="proxy"), OPEN, [pod("a")], [], 7, PEERS)
+    (found,) = choose_pods(PodRule("shop", {"app": "web"}, container="proxy"), OPEN, [pod("a")], [], 7, PEERS)
     assert found.container == "proxy"
     with pytest.raises(Refused, match="no container db: web, proxy"):
         names(PodRule("shop", {"app": "web"}, container="db"), [pod("a")])
@@ -87,7 +87,7 @@ def test_the_ports_are_those_that_are_meant() -> None:
     ]  # fmt: skip
 
     def ports(*wanted: int | str) -> tuple[int, ...]:
-        (found,) = choose(RULE, OPEN, [one], wanted, 7, PEERS)
+        (found,) = choose_pods(RULE, OPEN, [one], wanted, 7, PEERS)
         return found.ports
 
     assert (ports(), ports("http"), ports(7000), ports("grpc")) == ((8080, 9090), (8080,), (7000,), ())
@@ -107,13 +107,13 @@ def test_what_the_kubelet_asks_at_these_ports_comes_along() -> None:
     one["spec"]["containers"].append(
         {"name": "other", "livenessProbe": {"httpGet": {"path": "/", "port": 8080, "host": "192.0.2.1"}}}
     )
-    (found,) = choose(RULE, OPEN, [one], [], 7, PEERS)
+    (found,) = choose_pods(RULE, OPEN, [one], [], 7, PEERS)
     assert found.ports == (8080, 9000)
     assert found.probes == (
-        PodProbe(8080, "/up"),
-        PodProbe(9000),
-        PodProbe(8080, "/ok?a=1", "Sentinel/2", tls=True),
-        PodProbe(9000, GRPC),
+        KubeletProbe(8080, "/up"),
+        KubeletProbe(9000),
+        KubeletProbe(8080, "/ok?a=1", "Sentinel/2", tls=True),
+        KubeletProbe(9000, GRPC_HEALTH_PATH),
     )
 
 
@@ -132,7 +132,7 @@ async def test_labels_that_the_pods_of_a_service_do_not_have_choose_none_of_them
         "spec": {"targetServices": [target], "steps": [step]},
     }
     with pytest.raises(Refused, match="selects pods with app=web, expected app=web-canary"):
-        await with_pods(parse_submission(wanted, "test"), {})
+        await resolve_pods(parse_submission(wanted, "test"), {})
 
 
 async def test_pods_are_chosen_by_the_labels_of_their_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -144,10 +144,10 @@ async def test_pods_are_chosen_by_the_labels_of_their_nodes(monkeypatch: pytest.
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setattr(Kubernetes, "get", get)
     nodes = {name: Node(name, 1, "", "", "", labels={NODE_LABEL: where}) for where, name in PEERS.items()}
-    (step,) = (await with_pods(_killing({"zone": "eu-1"}), nodes)).steps
+    (step,) = (await resolve_pods(_killing({"zone": "eu-1"}), nodes)).steps
     assert [str(one) for one in step.pods] == ["shop/b"]
     with pytest.raises(Refused, match="no node of Kubernetes has the labels zone=eu-2"):
-        await with_pods(_killing({"zone": "eu-2"}), nodes)
+        await resolve_pods(_killing({"zone": "eu-2"}), nodes)
 
 
 def _killing(where: dict[str, str]) -> ResolvedOrchestration:
@@ -165,5 +165,5 @@ def test_of_what_is_done_to_a_deployment_one_pod_is_enough() -> None:
 
     pods = [made("web-1", "worker-1", "web"), made("web-2", "worker-2", "web"), made("cart-1", "worker-2", "cart")]
     everybody = PodRule("shop", {"tier": "front"}, percent=100)
-    found = choose(everybody, OPEN, pods, [], 7, PEERS, one_per_owner=True)
+    found = choose_pods(everybody, OPEN, pods, [], 7, PEERS, one_per_owner=True)
     assert [each.name.partition("-")[0] for each in found] == ["cart", "web"]

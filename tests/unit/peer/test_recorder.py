@@ -10,41 +10,41 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.analytics.analyst.protocol import FROM_MAIN, Faults
+from raftchaos.analytics.analyst.protocol import FROM_MAIN, FaultUpdate
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import REQUEST, Cell
+from raftchaos.core.measures.cells import REQUEST, TrafficBucket
 from raftchaos.model.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
-from raftchaos.peer.recorder import Recorder
-from raftchaos.proxy.process import ProxyProcess
-from raftchaos.records.frames import listener
+from raftchaos.peer.recorder import AnalyticsFeed
+from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.records.frames import frame_receiver
 
 
 async def test_a_run_that_ended_while_this_peer_was_away_is_not_on_forever(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The peer got a snapshot in place of the part of the log that told the end."""
-    monkeypatch.setattr(limits, "CELL_SECONDS", 0.01)
+    monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
-    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxyProcess(tmp_path / "proxy.sock", clock)
+    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxySupervisor(tmp_path / "proxy.sock", clock)
     late = ["one"]
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=lambda: late)
-    recorder = Recorder(analyst, health, proxy, "n")
+    recorder = AnalyticsFeed(analyst, health, proxy, "n")
     for run in ("one", "two"):
         data = {"from": "granted", "to": "active"}
         recorder.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="n", run=run, data=data))
-    health.look()
+    health.tick()
     assert bad_reverts(health) == 1
     late.clear()
-    recorder.ended = {"one": 9.0}.get
+    recorder.run_ended_at = {"one": 9.0}.get
     running = asyncio.create_task(recorder.run())
     told: list[Any] = []
-    hear = listener(FROM_MAIN, told.append, limits.ANALYST_MESSAGE)
+    hear = frame_receiver(FROM_MAIN, told.append, limits.MAX_ANALYST_MESSAGE_BYTES)
     try:
         async with asyncio.timeout(20):
             while not ended(told):
-                await analyst._news.wait()
-                analyst._news.clear()
+                await analyst._has_messages.wait()
+                analyst._has_messages.clear()
                 while analyst._queue:
                     hear(analyst._queue.popleft())
     finally:
@@ -56,7 +56,7 @@ async def test_a_run_that_ended_while_this_peer_was_away_is_not_on_forever(
 
 def ended(told: list[Any]) -> list[tuple[str, float]]:
     """The faults whose end was told."""
-    faults = [fault for message in told if isinstance(message, Faults) for fault in message.faults]
+    faults = [fault for message in told if isinstance(message, FaultUpdate) for fault in message.faults]
     return [(fault.id, fault.end) for fault in faults if fault.end is not None]
 
 
@@ -67,21 +67,23 @@ def bad_reverts(health: NodeHealth) -> int:
 
 
 async def test_seconds_without_traffic_start_no_analyst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "CELL_SECONDS", 0.01)
+    monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
-    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxyProcess(tmp_path / "proxy.sock", clock)
-    quiet, asked = Cell(1), Cell(2, counts={"type": {REQUEST: (1, 0)}})
+    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxySupervisor(tmp_path / "proxy.sock", clock)
+    quiet, asked = TrafficBucket(1), TrafficBucket(2, counts={"type": {REQUEST: (1, 0)}})
     cells = [cell.encode() for cell in (quiet, quiet, asked, quiet)]
-    monkeypatch.setattr(proxy, "take_cells", lambda: cells)
-    recorder = Recorder(analyst, NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list), proxy, "n")
+    monkeypatch.setattr(proxy, "take_buckets", lambda: cells)
+    recorder = AnalyticsFeed(
+        analyst, NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list), proxy, "n"
+    )
     seen: list[tuple[bool, int]] = []
     told = asyncio.Event()
 
     def note(cell: bytes) -> None:
-        seen.append((analyst.wanted, len(analyst._queue)))
+        seen.append((analyst.is_started, len(analyst._queue)))
         told.set()
 
-    recorder.on_cell = note
+    recorder.on_bucket = note
     running = asyncio.create_task(recorder.run())
     try:
         await asyncio.wait_for(told.wait(), 20)

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.errors import MachineUnusable, NotFound
+from raftchaos.errors import HostEnvironmentError, NotFound
 from raftchaos.faults.by_hand import revert_all
-from raftchaos.faults.processes.proc import process
+from raftchaos.faults.processes.proc import read_process
 from raftchaos.faults.reaper_process import reaper_command
 from raftchaos.faults.undo_journal import UndoJournal
 
@@ -76,7 +76,7 @@ def test_what_others_have_written_is_not_carried_out(tmp_path: Path) -> None:
     (folder / "undo" / "main").write_text(f"{2**22} 1\n")  # as if its peer was killed
     folder.chmod(0o777)
     assert "others may read or replace it" in start(folder).stderr
-    with pytest.raises(MachineUnusable, match="others may read or replace it"):
+    with pytest.raises(HostEnvironmentError, match="others may read or replace it"):
         revert_all(folder)
     reaper = subprocess.run(reaper_command(folder), capture_output=True, text=True, timeout=60, check=False)
     assert "others may read or replace it" in reaper.stderr
@@ -87,13 +87,13 @@ def test_what_others_have_written_is_not_carried_out(tmp_path: Path) -> None:
 def test_what_was_left_on_is_off_even_if_the_data_directory_was_emptied(tmp_path: Path, by_hand: bool) -> None:
     folder = tmp_path / "data"
     with subprocess.Popen(["sleep", "60"]) as victim:
-        found = process(victim.pid)
+        found = read_process(victim.pid)
         assert found is not None
         killed = UndoJournal(folder)
         killed.recover(1)
         with killed.lock(1):
             killed.record_open(
-                "t/1/0/a/1", "continuous", [{"do": "processes.resume", "pid": found.pid, "start": found.start}]
+                "t/1/0/a/1", "continuous", [{"do": "processes.resume", "pid": found.pid, "start": found.start_ticks}]
             )
         victim.send_signal(signal.SIGSTOP)
         killed.close()
@@ -102,9 +102,9 @@ def test_what_was_left_on_is_off_even_if_the_data_directory_was_emptied(tmp_path
             assert revert_all(folder).reverted == ("t/1/0/a/1",)
         else:
             assert start(folder).returncode == 0
-        now = process(victim.pid)
+        now = read_process(victim.pid)
         assert now is not None
-        assert not now.stopped
+        assert not now.is_stopped
         victim.kill()
     shutil.rmtree(folder)
     with pytest.raises(NotFound):

@@ -11,16 +11,16 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.judging.readings import (
+    ProbeSample,
     ProbeSource,
-    Reading,
-    Sent,
+    TaskSample,
 )
-from raftchaos.core.measures.cells import LOAD, REQUEST, Cell
+from raftchaos.core.measures.cells import LOAD, REQUEST, TrafficBucket
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.peer import task_files
-from raftchaos.peer.task_files import TaskFiles
-from tests.support.core.state_machine_driver import World, orchestration, probe
+from raftchaos.peer.task_files import ReportStore
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
 from tests.support.probe_results import STATUS_503
 
 
@@ -28,23 +28,23 @@ class Kept:
     """A peer of a simulated cluster that keeps files."""
 
     def __init__(self, folder: Path) -> None:
-        self.world = World()
+        self.world = StateMachineDriver()
         self.folder = folder
-        self.readings: tuple[Sent, ...] = ()
+        self.readings: tuple[TaskSample, ...] = ()
         self.files = self.start()
 
-    def start(self) -> TaskFiles:
+    def start(self) -> ReportStore:
         clock: Any = SimpleNamespace(wall=lambda: self.world.now_ms / 1000)
         peer: Any = SimpleNamespace(name="n1", machine=self.world.machine, clock=clock)
-        files = TaskFiles(self.folder, peer, lambda: self.readings)
+        files = ReportStore(self.folder, peer, lambda: self.readings)
         self.world.machine.events.subscribe(files.on_event)
         return files
 
     def run(self, task: str, **wanted: Any) -> None:
         """A task from its submit to its end."""
         self.world.accept(task, orchestration(steady_state=(probe(),), **wanted))
-        self.readings = (Sent(task, ProbeSource(0), Reading(self.world.now_ms, ((1, 1),), STATUS_503)),)
-        self.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
+        self.readings = (TaskSample(task, ProbeSource(0), ProbeSample(self.world.now_ms, ((1, 1),), STATUS_503)),)
+        self.files.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
         self.world.until(lambda: task in self.world.state.finished)
 
 
@@ -77,20 +77,20 @@ async def test_a_running_task_is_seen_so_far(tmp_path: Path) -> None:
     kept = Kept(tmp_path / "reports")
     kept.world.accept("t", orchestration(steady_state=(probe(),)))
     kept.world.until(lambda: any(run.active_ms for run in kept.world.state.runs.values()))
-    kept.readings = (Sent("t", ProbeSource(0), Reading(kept.world.now_ms, ((1, 1),), STATUS_503)),)
-    kept.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
-    record = await kept.files.so_far("t", kept.world.now_ms)
+    kept.readings = (TaskSample("t", ProbeSource(0), ProbeSample(kept.world.now_ms, ((1, 1),), STATUS_503)),)
+    kept.files.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
+    record = await kept.files.read_unfinished("t", kept.world.now_ms)
     assert record is not None
     assert record.asked is not None
     assert {run.status for run in record.asked.runs} == {"active"}
     assert sum(one.requests for one in record.traffic) == 50
     assert record.probes[0].failures[0][1] == STATUS_503
     assert not (tmp_path / "reports").exists(), "nothing is written before the end"
-    assert await kept.files.so_far("never", kept.world.now_ms) is None
+    assert await kept.files.read_unfinished("never", kept.world.now_ms) is None
 
 
 async def test_the_oldest_go_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "TASKS_FINISHED", 2)
+    monkeypatch.setattr(limits, "MAX_FINISHED_TASKS", 2)
     kept = Kept(tmp_path)
     for place, task in enumerate("abc"):
         kept.run(task)
@@ -103,7 +103,7 @@ async def test_the_oldest_go_first(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 async def test_a_url_that_grows_when_its_login_is_hidden_fits_the_record(tmp_path: Path) -> None:
     kept = Kept(tmp_path)
-    url = "http://a@shop/".ljust(limits.PROBE_TEXT, "x")
+    url = "http://a@shop/".ljust(limits.MAX_PROBE_TEXT_LENGTH, "x")
     sent = ResolvedLoad("shoppers", LoadParameters(url=url, requests_per_second=1.0))
     kept.run("t", load=(sent,))
     record = await kept.files.read("t")
@@ -119,7 +119,7 @@ async def test_a_record_that_cannot_be_made_does_not_end_the_peer(
         raise ValueError("of a kind that nobody has thought of")
 
     kept = Kept(tmp_path)
-    monkeypatch.setattr(task_files, "record", broken)
+    monkeypatch.setattr(task_files, "build_record", broken)
     kept.run("t")
     assert await kept.files.read("t") is None
     monkeypatch.undo()
@@ -141,11 +141,11 @@ async def test_clients_are_the_load_if_there_is_one(tmp_path: Path) -> None:
     wanted = orchestration(load=(ResolvedLoad("shoppers", sends),))
     kept.world.accept("t", wanted)
     kept.world.pass_time(2)
-    kept.files.take(Cell(1, counts={"type": {REQUEST: (50, 50)}}).encode())
+    kept.files.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 50)}}).encode())
     counts = {"type": {LOAD: (25, 5)}, "endpoint": {"load shoppers": (25, 5)}}
-    kept.files.take_load("t/0", Cell(1, counts=counts).encode())
+    kept.files.on_load_bucket("t/0", TrafficBucket(1, counts=counts).encode())
     kept.world.finish("t")
-    kept.files.take_load("t/0", Cell(2, counts=counts).encode())
+    kept.files.on_load_bucket("t/0", TrafficBucket(2, counts=counts).encode())
     record = await kept.files.read("t")
     assert record is not None
     assert [(one.requests, one.failed) for one in record.traffic] == [(25, 5)]
@@ -154,7 +154,7 @@ async def test_clients_are_the_load_if_there_is_one(tmp_path: Path) -> None:
 async def test_what_clients_saw_under_other_faults_is_not_the_time_before(tmp_path: Path) -> None:
     kept = Kept(tmp_path)
     kept.run("t")
-    kept.files.take(Cell(2, counts={"type": {REQUEST: (7, 0)}}).encode())
+    kept.files.on_bucket(TrafficBucket(2, counts={"type": {REQUEST: (7, 0)}}).encode())
     kept.run("u")
     record = await kept.files.read("u")
     assert record is not None

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 import pytest
 
 from raftchaos import limits
-from raftchaos.peer.vitals import LoopLateness
+from raftchaos.peer.vitals import EventLoopLag
 
 
 @pytest.mark.parametrize(
     ("probes", "late"), [([20.0], False), ([20.0, 20.0], True), ([20.0, 20.0, 0.0], False), ([1.3] * 8, True)]
 )
 def test_a_loop_that_stood_still_once_is_not_late(probes: Sequence[float], late: bool) -> None:
-    lateness = LoopLateness()
+    lateness = EventLoopLag()
     for probe in probes:
         lateness.add(probe)
-    assert (lateness.average > limits.LOOP_LATE) is late
+    assert (lateness.average > limits.MAX_LOOP_LAG) is late

@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.errors import MachineUnusable
-from raftchaos.identity.key_folder import KeyFolder
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.identity.key_folder import Keystore
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 
@@ -40,14 +40,14 @@ def prepare_as_the_container_does(volume: Path) -> None:
 
 def open_keys(data_dir: Path) -> None:
     with closing(DataDirectory(data_dir)):
-        KeyFolder(data_dir).key()
+        Keystore(data_dir).key()
 
 
 def test_a_voter_can_use_its_keys_after_its_volume_was_mounted_again(tmp_path: Path) -> None:
     prepare_as_the_container_does(tmp_path)
     open_keys(tmp_path / "peer")
     apply_fs_group(tmp_path)
-    with pytest.raises(MachineUnusable):
+    with pytest.raises(HostEnvironmentError):
         open_keys(tmp_path / "peer")
     prepare_as_the_container_does(tmp_path)
     open_keys(tmp_path / "peer")

@@ -43,28 +43,33 @@ from raftchaos.model.probes.base import TextExpected
 from raftchaos.model.probes.http import BodyExpected, HttpExpected
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.probes.prometheus import PrometheusExpected
-from raftchaos.probes.answers import Answer
-from raftchaos.probes.asking import Allowed, CannotAsk, check_text, judged
+from raftchaos.probes.answers import HttpResponse
+from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.http import check_latency, check_response, number_at
-from raftchaos.probes.kubernetes import KubernetesQuestion
-from raftchaos.probes.means import Own
-from raftchaos.probes.monitoring import active, check_values, firing, values_of
+from raftchaos.probes.kubernetes import KubernetesProber
+from raftchaos.probes.means import DirectAccess
+from raftchaos.probes.monitoring import (
+    check_values,
+    evaluate_alertmanager_alerts,
+    find_firing_alert,
+    parse_query_values,
+)
 
 
-def http(status: int = 200, body: str = "", *, whole: bool = True, **headers: str) -> Answer:
-    return Answer(status, CIMultiDict(headers), body, whole)
+def http(status: int = 200, body: str = "", *, whole: bool = True, **headers: str) -> HttpResponse:
+    return HttpResponse(status, CIMultiDict(headers), body, whole)
 
 
 def raised_failure(check: Callable[..., object], *arguments: object) -> ProbeFailure:
     """Return the failure of a check that must be inconclusive."""
-    with pytest.raises(CannotAsk) as caught:
+    with pytest.raises(ProbeUnavailableError) as caught:
         check(*arguments)
     return caught.value.failure
 
 
 SHOP = json.dumps({"up": True, "count": 1, "items": [{"name": "a"}, {"name": "b"}]})
 
-HTTP: list[tuple[HttpExpected, Answer, ProbeFailure | None]] = [
+HTTP: list[tuple[HttpExpected, HttpResponse, ProbeFailure | None]] = [
     (HttpExpected(), http(204), None),
     (HttpExpected(), http(404), UnexpectedStatus(404, ("2xx",))),
     (HttpExpected(), http(302, Location="/a"), UnexpectedStatus(302, ("2xx",), redirect="/a")),
@@ -87,17 +92,17 @@ HTTP: list[tuple[HttpExpected, Answer, ProbeFailure | None]] = [
 
 
 @pytest.mark.parametrize(("expected", "answer", "failure"), HTTP)
-def test_an_answer_over_http(expected: HttpExpected, answer: Answer, failure: ProbeFailure | None) -> None:
+def test_an_answer_over_http(expected: HttpExpected, answer: HttpResponse, failure: ProbeFailure | None) -> None:
     assert check_response(expected, answer) == failure
 
 
 def test_what_is_too_long_proves_nothing() -> None:
     partial_body = http(body='{"a', whole=False)
     with_json_path = HttpExpected(body=BodyExpected(json_path="$.a"))
-    assert raised_failure(check_response, with_json_path, partial_body) == JsonBodyTooLarge(limits.PROBE_BODY)
+    assert raised_failure(check_response, with_json_path, partial_body) == JsonBodyTooLarge(limits.MAX_PROBE_BODY_BYTES)
     with_text = HttpExpected(body=BodyExpected(contains="ok"))
     failure = raised_failure(check_response, with_text, partial_body)
-    assert failure == BodyPartlySearched(TextNotFound('{"a', "ok"), limits.PROBE_BODY)
+    assert failure == BodyPartlySearched(TextNotFound('{"a', "ok"), limits.MAX_PROBE_BODY_BYTES)
 
 
 def test_latency_is_judged_without_a_limit_too() -> None:
@@ -106,7 +111,7 @@ def test_latency_is_judged_without_a_limit_too() -> None:
     assert check_latency(100, 250) == SlowResponse(250, 100)
 
 
-def prometheus(result: object, kind: str = "vector") -> Answer:
+def prometheus(result: object, kind: str = "vector") -> HttpResponse:
     return http(body=json.dumps({"status": "success", "data": {"resultType": kind, "result": result}}))
 
 
@@ -114,7 +119,7 @@ def vector(*values: str) -> list[dict[str, Any]]:
     return [{"metric": {"__name__": "up", "job": f"j{i}"}, "value": [0, value]} for i, value in enumerate(values)]
 
 
-VALUES: list[tuple[PrometheusExpected, Answer, ProbeFailure | None]] = [
+VALUES: list[tuple[PrometheusExpected, HttpResponse, ProbeFailure | None]] = [
     (PrometheusExpected(below=2), prometheus([0, "1"], "scalar"), None),
     (PrometheusExpected(below=1), prometheus([0, "1"], "scalar"), MetricOutOfRange(1, "below", 1)),
     (PrometheusExpected(below=1), prometheus([0, "+Inf"], "scalar"), MetricOutOfRange("inf", "below", 1)),
@@ -136,8 +141,10 @@ NO_VALUES = [
 
 
 @pytest.mark.parametrize(("expected", "answer", "failure"), VALUES)
-def test_the_values_of_a_query(expected: PrometheusExpected, answer: Answer, failure: ProbeFailure | None) -> None:
-    assert check_values(expected, values_of(answer)) == failure
+def test_the_values_of_a_query(
+    expected: PrometheusExpected, answer: HttpResponse, failure: ProbeFailure | None
+) -> None:
+    assert check_values(expected, parse_query_values(answer)) == failure
 
 
 @pytest.mark.parametrize(
@@ -156,13 +163,13 @@ def test_only_a_number_of_an_answer_is_known_to_conditions(body: str, found: flo
 
 
 @pytest.mark.parametrize(("answer", "failure"), NO_VALUES)
-def test_a_query_without_a_number_proves_nothing(answer: Answer, failure: ProbeFailure | None) -> None:
-    with pytest.raises(CannotAsk) as caught:
-        check_values(PrometheusExpected(equals=1), values_of(answer))
+def test_a_query_without_a_number_proves_nothing(answer: HttpResponse, failure: ProbeFailure | None) -> None:
+    with pytest.raises(ProbeUnavailableError) as caught:
+        check_values(PrometheusExpected(equals=1), parse_query_values(answer))
     assert caught.value.failure == failure
 
 
-def rules(state: str, health: str = "ok") -> Answer:
+def rules(state: str, health: str = "ok") -> HttpResponse:
     alert = {"labels": {"alertname": "Errors", "severity": "page"}, "state": state}
     rule = {"type": "alerting", "name": "Errors", "alerts": [alert], "health": health, "lastError": "too many"}
     return http(body=json.dumps({"status": "success", "data": {"groups": [{"rules": [rule, {"type": "recording"}]}]}}))
@@ -170,20 +177,22 @@ def rules(state: str, health: str = "ok") -> Answer:
 
 def test_alerts_of_a_prometheus() -> None:
     failure = AlertFiring("Errors", '{severity="page"}')
-    assert firing(rules("firing"), ["Errors"], {}) == failure
-    assert firing(rules("firing"), [], {"severity": "page"}) == failure
-    assert firing(rules("firing"), ["Errors"], {"severity": "info"}) is None
-    assert firing(rules("pending"), ["Errors"], {}) is None
-    assert raised_failure(firing, rules("firing"), ["Errors", "Erors"], {}) == AlertRuleMissing(("Erors",))
-    assert raised_failure(firing, rules("pending", "err"), ["Errors"], {}) == AlertRuleBroken("Errors", "too many")
+    assert find_firing_alert(rules("firing"), ["Errors"], {}) == failure
+    assert find_firing_alert(rules("firing"), [], {"severity": "page"}) == failure
+    assert find_firing_alert(rules("firing"), ["Errors"], {"severity": "info"}) is None
+    assert find_firing_alert(rules("pending"), ["Errors"], {}) is None
+    assert raised_failure(find_firing_alert, rules("firing"), ["Errors", "Erors"], {}) == AlertRuleMissing(("Erors",))
+    assert raised_failure(find_firing_alert, rules("pending", "err"), ["Errors"], {}) == AlertRuleBroken(
+        "Errors", "too many"
+    )
 
 
 def test_alerts_of_an_alertmanager() -> None:
     times = {"updatedAt": "1970-01-01T00:00:07.5Z", "endsAt": "1970-01-01T00:04:00Z"}
     answer = http(body=json.dumps([{"labels": {"alertname": "Errors", "severity": "page"}, **times}]))
     failure = AlertFiring("Errors", '{severity="page"}')
-    assert active(answer, ["Errors"], {}) == (failure, 240, 7.5)
-    assert active(answer, ["Others"], {}) == (None, 0, 7.5)
+    assert evaluate_alertmanager_alerts(answer, ["Errors"], {}) == (failure, 240, 7.5)
+    assert evaluate_alertmanager_alerts(answer, ["Others"], {}) == (None, 0, 7.5)
 
 
 def pod(uid: str, restarts: int = 0, *, ready: bool = True) -> dict[str, Any]:
@@ -195,20 +204,22 @@ def pod(uid: str, restarts: int = 0, *, ready: bool = True) -> dict[str, Any]:
 
 
 def test_pods_that_are_not_ready() -> None:
-    question = KubernetesQuestion(KubernetesParameters(), KubernetesExpected(not_ready_at_most=0), Own(Allowed()))
+    question = KubernetesProber(
+        KubernetesParameters(), KubernetesExpected(not_ready_at_most=0), DirectAccess(ProbePolicy())
+    )
     finished = {"metadata": {"uid": "job"}, "status": {"phase": "Succeeded"}}
-    assert question.judge([pod("a"), finished]) is None
-    assert question.judge([pod("a"), pod("b", ready=False)]) == CountOutOfRange("unreadyPods", 1, maximum=0)
+    assert question.check_pods([pod("a"), finished]) is None
+    assert question.check_pods([pod("a"), pod("b", ready=False)]) == CountOutOfRange("unreadyPods", 1, maximum=0)
 
 
 def test_ready_pods_and_their_restarts_since_the_first_answer() -> None:
     expect = KubernetesExpected(ready_at_least=2, restarts_at_most=1)
-    question = KubernetesQuestion(KubernetesParameters(selector={"app": "web"}), expect, Own(Allowed()))
+    question = KubernetesProber(KubernetesParameters(selector={"app": "web"}), expect, DirectAccess(ProbePolicy()))
     few = CountOutOfRange("readyPods", 1, minimum=2)
-    assert question.judge([pod("a", 7), pod("b", ready=False), {"metadata": {"uid": "c"}, "status": {}}]) == few
-    assert question.judge([pod("a", 8), pod("b")]) is None
+    assert question.check_pods([pod("a", 7), pod("b", ready=False), {"metadata": {"uid": "c"}, "status": {}}]) == few
+    assert question.check_pods([pod("a", 8), pod("b")]) is None
     many = CountOutOfRange("restarts", 2, maximum=1)
-    assert question.judge([pod("a", 8), pod("new", 1)]) == many
+    assert question.check_pods([pod("a", 8), pod("new", 1)]) == many
 
 
 def _endless() -> str:
@@ -218,11 +229,11 @@ def _endless() -> str:
 
 def test_a_judgement_that_never_ends_is_ended() -> None:
     began = time.process_time()
-    assert raised_failure(judged, _endless) == EvaluationTimeout(1000 * limits.PROBE_JUDGING)
-    assert time.process_time() - began < 10 * limits.PROBE_JUDGING
-    failure = raised_failure(judged, check_text, TextExpected(matches="a[ab]{900}c"), "ab" * 50_000)
+    assert raised_failure(call_with_cpu_limit, _endless) == EvaluationTimeout(1000 * limits.PROBE_CHECK_CPU_SECONDS)
+    assert time.process_time() - began < 10 * limits.PROBE_CHECK_CPU_SECONDS
+    failure = raised_failure(call_with_cpu_limit, check_text, TextExpected(matches="a[ab]{900}c"), "ab" * 50_000)
     assert failure.code in ("patternTooExpensive", "evaluationTimeout")
-    assert judged(check_text, TextExpected(matches="a+$"), "aa") is None
+    assert call_with_cpu_limit(check_text, TextExpected(matches="a+$"), "aa") is None
 
 
 def test_what_is_told_of_a_text_is_short() -> None:

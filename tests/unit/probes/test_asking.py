@@ -55,24 +55,24 @@ from raftchaos.model.probe_failures import (
 )
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes import local, powers, reaching
-from raftchaos.probes.asking import Allowed
+from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
-from raftchaos.probes.reaching import Way
-from raftchaos.probes.serving import QUESTIONS, Asker, question_of, reading
+from raftchaos.probes.reaching import ServiceClient
+from raftchaos.probes.serving import PROBERS, ProbeRunner, create_prober, run_probe_once
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 
 Answering = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
-NOTHING = Allowed()
+NOTHING = ProbePolicy()
 
 
 def probe(type_: str, parameters: dict[str, Any], expect: dict[str, Any] | None = None, **more: Any) -> ResolvedProbe:
     return ResolvedProbe(type_, type_, parameters, expect or {}, **{"timeout_seconds": 20.0, **more})
 
 
-async def asked(probe: ResolvedProbe, allowed: Allowed = NOTHING) -> ProbeFailure | None:
-    result = await reading("key", probe, question_of(probe, allowed))
+async def asked(probe: ResolvedProbe, allowed: ProbePolicy = NOTHING) -> ProbeFailure | None:
+    result = await run_probe_once("key", probe, create_prober(probe, allowed))
     return result.failure
 
 
@@ -126,7 +126,7 @@ async def test_no_answer_is_the_service_s_fault_but_not_that_of_the_monitoring()
 
 async def test_a_proxy_that_accepts_for_a_service_that_is_down_is_no_service(monkeypatch: pytest.MonkeyPatch) -> None:
     """It closes what it has accepted; a service waits for a request, or speaks first."""
-    monkeypatch.setattr(reaching, "_CLOSED_WITHIN", 20.0)
+    monkeypatch.setattr(reaching, "_EARLY_CLOSE_SECONDS", 20.0)
 
     async def hang_up(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.close()
@@ -171,9 +171,11 @@ async def test_a_body_without_end_is_read_to_its_first_mebibyte() -> None:
     async with server(endless) as address:
         url = {"url": f"http://{address}"}
         assert await asked(probe("http", url)) is None
-        assert await asked(probe("http", url, {"body": {"jsonPath": "$.a"}})) == JsonBodyTooLarge(limits.PROBE_BODY)
+        assert await asked(probe("http", url, {"body": {"jsonPath": "$.a"}})) == JsonBodyTooLarge(
+            limits.MAX_PROBE_BODY_BYTES
+        )
         failure = await asked(probe("prometheus", {**url, "query": "up"}, {"equals": 1}))
-        assert failure == MonitoringResponseTooLarge(limits.PROBE_BODY)
+        assert failure == MonitoringResponseTooLarge(limits.MAX_PROBE_BODY_BYTES)
     assert sent < 100
 
 
@@ -196,8 +198,8 @@ async def test_a_connection_may_be_kept_for_the_next_question(keep: bool) -> Non
 
     async with RawTestServer(answer, host="127.0.0.1") as service:
         one = probe("http", {"url": f"http://127.0.0.1:{service.port}/", "keepAlive": keep})
-        question = question_of(one, NOTHING)
-        assert [(await reading("key", one, question)).outcome for _ in range(3)] == ["ok"] * 3
+        question = create_prober(one, NOTHING)
+        assert [(await run_probe_once("key", one, question)).outcome for _ in range(3)] == ["ok"] * 3
         await question.close()
     assert len(set(seen)) == (1 if keep else 3)
 
@@ -245,7 +247,7 @@ async def test_link_local_addresses_are_asked_only_if_the_operator_allows(monkey
             failure = await asked(one)
             assert isinstance(failure, AddressForbidden)
             assert "probe-link-local" in failure.reason
-    allowed = Allowed(link_local=True)
+    allowed = ProbePolicy(allow_link_local=True)
     assert not isinstance(
         await asked(probe("tcp", {"address": "a:80"}, timeout_seconds=0.1), allowed), AddressForbidden
     )
@@ -274,8 +276,8 @@ async def test_a_lookup_that_hangs_proves_nothing(monkeypatch: pytest.MonkeyPatc
     ends = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: ends.wait(30) and [])
     one = probe("http", {"url": "http://shop.example"}, timeout_seconds=0.1)
-    question = question_of(one, Allowed())
-    first, second = await reading("", one, question), await reading("", one, question)
+    question = create_prober(one, ProbePolicy())
+    first, second = await run_probe_once("", one, question), await run_probe_once("", one, question)
     ends.set()
     assert (first.outcome, first.failure) == ("unknown", MeasurementTimeout(0.1, "dns"))
     assert isinstance(second.failure, LocalNetworkError)
@@ -286,7 +288,7 @@ async def test_a_lack_of_files_is_not_the_service_s_fault(monkeypatch: pytest.Mo
     def full(*_: object) -> None:
         raise OSError(errno.EMFILE, "Too many open files")
 
-    monkeypatch.setattr(Way, "_socket", full)
+    monkeypatch.setattr(ServiceClient, "_create_socket", full)
     for one in (probe("http", {"url": f"http://{closed}"}), probe("tcp", {"address": closed})):
         assert await asked(one) == LocalNetworkError("Too many open files")
 
@@ -297,7 +299,7 @@ async def test_commands_are_those_of_the_operator(tmp_path: Path) -> None:
         '#!/bin/sh\necho "orders: $1"\nsleep "$2" & [ "$2" = 0 ] || { echo $! > $0.pid; wait; }\nexit 3\n'
     )
     script.chmod(0o755)
-    allowed = Allowed(tmp_path)
+    allowed = ProbePolicy(tmp_path)
     command = {"command": ["check", "7", "0"]}
     assert await asked(probe("command", command, {"exitCode": 3, "output": {"contains": "7"}}), allowed) is None
     assert await asked(probe("command", command), allowed) == UnexpectedExitCode(3, 0, "orders: 7")
@@ -413,16 +415,16 @@ async def test_each_probe_is_asked_at_once_and_never_twice_at_a_time(tmp_path: P
         return sum(result.key == key for result in told)
 
     async with server(slow) as address:
-        asker = Asker(Allowed(), told.append)
+        asker = ProbeRunner(ProbePolicy(), told.append)
         quick = probe("http", {"url": f"http://{address}"}, interval_seconds=0.001)
         rare = probe("file", {"path": str(tmp_path)}, interval_seconds=3600)
-        asker.ask({"quick": quick, "rare": rare})
+        asker.set_probes({"quick": quick, "rare": rare})
         await until(lambda: count("quick") > 3)
-        asker.ask({"rare": rare, "new": rare})
+        asker.set_probes({"rare": rare, "new": rare})
         await until(lambda: count("new"))
         told.clear()
         await asyncio.sleep(0.1)
-        asker.ask({})
+        asker.set_probes({})
     assert most == 1
     assert not told
 
@@ -431,7 +433,7 @@ async def test_a_command_can_tell_whether_it_is_called_again(tmp_path: Path) -> 
     (tmp_path / "mark").write_text("#!/bin/sh\necho $RAFTCHAOS_ID\n")
     (tmp_path / "mark").chmod(0o700)
     hook = probe("command", {"command": ["mark"]}, {"output": {"contains": "task/start/0"}})
-    result = await reading("task/start/0", hook, question_of(hook, Allowed(plugins=tmp_path)))
+    result = await run_probe_once("task/start/0", hook, create_prober(hook, ProbePolicy(plugin_dir=tmp_path)))
     assert result.outcome == "ok", result
 
 
@@ -449,8 +451,8 @@ async def test_a_number_is_known_also_if_it_is_not_as_expected(tmp_path: Path) -
             probe("http", url, {"body": body}),
             probe("command", {"command": ["count"]}),
         ):
-            result = await reading("key", wanted, question_of(wanted, Allowed(plugins=tmp_path)))
-            assert (result.outcome, result.found) == ("bad", 7.0), result
+            result = await run_probe_once("key", wanted, create_prober(wanted, ProbePolicy(plugin_dir=tmp_path)))
+            assert (result.outcome, result.measured_value) == ("bad", 7.0), result
 
 
 @pytest.mark.parametrize("scheme", ["", "Bearer "])
@@ -466,7 +468,7 @@ async def test_a_secret_that_the_service_repeats_is_told_to_nobody(tmp_path: Pat
         headers = {"Authorization": {"valueFrom": "token"}}
         for expect in ({"body": {"contains": "ok"}}, {"headers": {"x-you": ["ok"]}}):
             wanted = probe("http", {**there, "headers": headers}, expect)
-            failure = await asked(wanted, Allowed(secrets=tmp_path))
+            failure = await asked(wanted, ProbePolicy(secret_dir=tmp_path))
             assert isinstance(failure, TextNotFound | HeaderMismatch)
             assert "***" in repr(failure)
             assert "abc" not in repr(failure)
@@ -492,7 +494,7 @@ async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> 
         ):
             url = there["url"].replace("localhost", host)
             parameters = {**there, "url": url, "headers": {"Authorization": {"valueFrom": name}}}
-            assert await asked(probe("http", parameters), Allowed(secrets=tmp_path)) == failure
+            assert await asked(probe("http", parameters), ProbePolicy(secret_dir=tmp_path)) == failure
         assert seen == ["Bearer abc"]
         assert await asked(probe("http", parameters)) == SecretUnavailable("localhost", "two-lines", "noDirectory")
 
@@ -501,4 +503,4 @@ def test_every_type_of_probe_is_registered() -> None:
     declared = {file.name for file in iter_modules(probes.__path__)} - {"base"}
     assert declared == set(probes.PROBES), "name it in ProbeName (raftchaos/model/probes/__init__.py)"
     of_main = {"traffic", "health"}
-    assert declared - of_main == QUESTIONS.keys(), "name it in QUESTIONS (raftchaos/probes/serving.py)"
+    assert declared - of_main == PROBERS.keys(), "name it in QUESTIONS (raftchaos/probes/serving.py)"

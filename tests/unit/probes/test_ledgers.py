@@ -14,19 +14,19 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.core.measures.ledger import WriteAuditRequest, WriteAuditStatus
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.ledger import Ledger, protocol_of
+from raftchaos.model.ledger import WriteAuditSpec, protocol_of
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import NewestRecordsMissing, NoRecordsListed, ProbeFailure, RecordsDisappearing
 from raftchaos.model.resolved import ResolvedLoad
-from raftchaos.probes.asking import Allowed
+from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.ledgers import kafka, keeping
-from raftchaos.probes.ledgers.store import Refusal
-from raftchaos.probes.loads import Loads
-from raftchaos.probes.means import Own
-from raftchaos.probes.messages import Wanted
-from tests.support.documents import one
+from raftchaos.probes.ledgers.store import StoreResponseError
+from raftchaos.probes.loads import LoadRunner
+from raftchaos.probes.means import DirectAccess
+from raftchaos.probes.messages import LoadAssignment
+from tests.support.documents import resolve_experiment
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.waiting import until
 
@@ -56,7 +56,7 @@ class Orders:
 
 @pytest.fixture
 async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
-    monkeypatch.setattr(keeping, "_AGAIN", 0.01)
+    monkeypatch.setattr(keeping, "_REREAD_INTERVAL_SECONDS", 0.01)
     orders, app = Orders(), web.Application()
     app.router.add_post("/orders", orders.post)
     app.router.add_get("/{path}", orders.get)
@@ -69,7 +69,7 @@ async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
 
 
 def load_of(orders: Orders, read: str, **ledger: Any) -> LoadParameters:
-    kept = Ledger(read=orders.url + read, settle_seconds=0, **ledger)
+    kept = WriteAuditSpec(read=orders.url + read, settle_seconds=0, **ledger)
     return LoadParameters(
         url=f"{orders.url}/orders", method="POST", body="{record}", requests_per_second=50, ledger=kept
     )
@@ -111,7 +111,7 @@ async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
         return slice(6 if now() < readings[0] + 0.15 else None)
 
     orders.page = page
-    load = replace(load_of(orders, ""), ledger=Ledger(read=f"{orders.url}/orders", settle_seconds=0.3))
+    load = replace(load_of(orders, ""), ledger=WriteAuditSpec(read=f"{orders.url}/orders", settle_seconds=0.3))
     assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
 
 
@@ -159,10 +159,10 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
         load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60)
-        store = keeping._STORES[protocol_of(url)](url, load, "book", Own(Allowed()))
+        store = keeping._STORE_TYPES[protocol_of(url)](url, load, "book", DirectAccess(ProbePolicy()))
         tracemalloc.start()
         try:
-            with contextlib.suppress(Refusal):
+            with contextlib.suppress(StoreResponseError):
                 assert await store.read(1) in ([1], [1, 1])
             assert tracemalloc.get_traced_memory()[1] < 5 << 20
         finally:
@@ -185,10 +185,12 @@ async def test_an_error_without_words_confirms_nothing(url: str, answer: bytes) 
 
     async with await asyncio.start_server(brief, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
-        load = LoadParameters(url=url, requests_per_second=1, verify=False, ledger=Ledger(settle_seconds=0))
-        ledger = keeping.Keeping(Kept(load, 1, False, 20.0), Own(Allowed()), lambda: True)
+        load = LoadParameters(url=url, requests_per_second=1, verify=False, ledger=WriteAuditSpec(settle_seconds=0))
+        ledger = keeping.WriteAuditRecorder(
+            WriteAuditRequest(load, 1, False, 20.0), DirectAccess(ProbePolicy()), lambda: True
+        )
         _, failure = await ledger.write()
-    tally = ledger.news()
+    tally = ledger.take_report()
     assert tally is not None
     assert (bool(failure), tally.confirmed, tally.failure) == (True, 0, failure)
 
@@ -196,7 +198,7 @@ async def test_an_error_without_words_confirms_nothing(url: str, answer: bytes) 
 async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
     """Kafka does; the brokers of the system tests give few at a time."""
     numbers = list(range(1, 1201))
-    page = b"".join((one - 1).to_bytes(8) + kafka._batch(b"book-%d" % one)[8:] for one in numbers)
+    page = b"".join((one - 1).to_bytes(8) + kafka._encode_batch(b"book-%d" % one)[8:] for one in numbers)
     topic = struct.pack(">ih1siih", 1, 1, b"t", 1, 0, 0)
 
     serving: list[Any] = []
@@ -215,7 +217,9 @@ async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
 
     async with await asyncio.start_server(broker, "127.0.0.1", 0) as server:
         url = "kafka://{}:{}/t".format(*server.sockets[0].getsockname())
-        store = kafka.Kafka(url, LoadParameters(url=url, requests_per_second=1), "book", Own(Allowed()))
+        store = kafka.KafkaStore(
+            url, LoadParameters(url=url, requests_per_second=1), "book", DirectAccess(ProbePolicy())
+        )
         try:
             assert await store.read(len(numbers)) == numbers
         finally:
@@ -224,23 +228,27 @@ async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
 
 
 async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
-    loads, sends, tallies = Loads(Own(Allowed())), load_of(orders, "/orders"), list[Tally]()
-    kept, sent = Kept(sends, 1, False, 20.0), {"t/0": ResolvedLoad("orders", sends)}
+    loads, sends, tallies = (
+        LoadRunner(DirectAccess(ProbePolicy())),
+        load_of(orders, "/orders"),
+        list[WriteAuditStatus](),
+    )
+    kept, sent = WriteAuditRequest(sends, 1, False, 20.0), {"t/0": ResolvedLoad("orders", sends)}
     before = asyncio.all_tasks()
 
     def closed() -> bool:
-        tallies.extend(tally for _, tally in loads.second().tallies)
+        tallies.extend(tally for _, tally in loads.collect_report().audit_reports)
         return bool(tallies) and tallies[-1].closed
 
     for count in (3, 6):
-        loads.want(Wanted(sent, 1e12, {"t/0": kept}))
+        loads.assign(LoadAssignment(sent, 1e12, {"t/0": kept}))
         await until(lambda count=count: not closed() and len(orders.names) >= count)
-        loads.want(Wanted({}, 1e12, {"t/0": kept}))
+        loads.assign(LoadAssignment({}, 1e12, {"t/0": kept}))
     del orders.names[0]
-    loads.want(Wanted({}, 1e12, {"t/0": replace(kept, due=True)}))
+    loads.assign(LoadAssignment({}, 1e12, {"t/0": replace(kept, is_due=True)}))
     await until(closed)
     assert anomaly_ranges(tallies[-1])[0] == ((1, 1),)
-    loads.want(Wanted({}, 1e12))
+    loads.assign(LoadAssignment({}, 1e12))
     await until(lambda: closed() and not any("Keeping" in repr(task) for task in asyncio.all_tasks() - before))
 
 
@@ -258,4 +266,6 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
 def test_a_ledger_that_could_not_be_kept_is_refused(load: str, expected: str) -> None:
     head = "{apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}, spec: {"
     with pytest.raises(RaftchaosError, match=re.escape(expected)):
-        one(f"{head}steps: [{{name: a, scenario: reset_peer}}], load: [{{name: a, requestsPerSecond: 1, {load}}}]}}}}")
+        resolve_experiment(
+            f"{head}steps: [{{name: a, scenario: reset_peer}}], load: [{{name: a, requestsPerSecond: 1, {load}}}]}}}}"
+        )

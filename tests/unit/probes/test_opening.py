@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.probes.asking import Allowed
-from raftchaos.probes.opening import Closed, certificates, connecting, public_file
+from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.opening import AddressBlockedError, read_ca_certificates, read_public_file, start_connect
 from raftchaos.subprocesses import starting
 from tests.support.tls.server_certificates import write_certificate
 
@@ -36,9 +36,9 @@ def test_a_file_is_read_by_every_way_that_everybody_has(public: Path) -> None:
     (public / "folder").mkdir(mode=0o755)
     (public / "far").symlink_to(public / "link")
     for name in ("text", "link", "far", "folder/../link"):
-        assert public_file(str(public / name), 100)[1] == b"a text"
-    assert public_file(str(public / "far"), 1)[1] == b"a"
-    assert public_file("/proc/loadavg", 100)[1]
+        assert read_public_file(str(public / name), 100)[1] == b"a text"
+    assert read_public_file(str(public / "far"), 1)[1] == b"a"
+    assert read_public_file("/proc/loadavg", 100)[1]
 
 
 def test_what_not_everybody_may_see_is_not_even_there(private: Path, public: Path) -> None:
@@ -46,12 +46,12 @@ def test_what_not_everybody_may_see_is_not_even_there(private: Path, public: Pat
     for most in (0, 10):
         for path in (private, private.parent / "nothing", public / "link"):
             with pytest.raises(PermissionError, match="world-readable"):
-                public_file(str(path), most)
+                read_public_file(str(path), most)
     (public / "own").write_text("x")
     (public / "own").chmod(0o640)
-    assert public_file(str(public / "own"), 0)[1] == b""
+    assert read_public_file(str(public / "own"), 0)[1] == b""
     with pytest.raises(PermissionError):
-        public_file(str(public / "own"), 10)
+        read_public_file(str(public / "own"), 10)
 
 
 def test_processes_are_not_shown() -> None:
@@ -66,7 +66,7 @@ def test_processes_are_not_shown() -> None:
         for path in (*of_child, "/proc/self/maps", "/proc/thread-self/maps"):
             for most in (0, 10):
                 with pytest.raises(PermissionError):
-                    public_file(path, most)
+                    read_public_file(path, most)
     finally:
         os.kill(child, 9)
         os.waitpid(child, 0)
@@ -85,7 +85,7 @@ def test_what_is_no_file_is_not_waited_for(public: Path, kind: str) -> None:
     else:
         path.symlink_to(path)
     with pytest.raises(OSError, match=r"not a regular file|symbolic links"):
-        public_file(str(path), 10)
+        read_public_file(str(path), 10)
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def test_a_link_that_changes_under_the_look_leads_nowhere_else(swapping: str) ->
     seen = set()
     for _ in range(2_000):
         with contextlib.suppress(OSError):
-            seen.add(public_file(swapping, 10)[1])
+            seen.add(read_public_file(swapping, 10)[1])
     assert seen == {b"public"}
 
 
@@ -120,23 +120,23 @@ def test_who_vouches_for_the_host_of_a_secret(public: Path) -> None:
     """Not somebody who has an account on the node."""
     path, _ = write_certificate(public, "shop.example")
     Path(path).chmod(0o644)
-    assert "BEGIN" in certificates(path, protects_secret=True, public=True)
+    assert "BEGIN" in read_ca_certificates(path, protects_secret=True, public=True)
     Path(path).chmod(0o666)
-    assert "BEGIN" in certificates(path, protects_secret=False, public=True)
+    assert "BEGIN" in read_ca_certificates(path, protects_secret=False, public=True)
     with pytest.raises(PermissionError, match="others can change it"):
-        certificates(path, protects_secret=True, public=True)
+        read_ca_certificates(path, protects_secret=True, public=True)
     (public / "text").write_text("no certificate")
     with pytest.raises(OSError, match="it has none"):
-        certificates(str(public / "text"), protects_secret=False)
+        read_ca_certificates(str(public / "text"), protects_secret=False)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.9", "0.0.0.0", "::ffff:127.0.0.1", "::ffff:127.0.0.9"])
 def test_the_ports_of_the_peer_are_closed_by_all_their_addresses(host: str) -> None:
     with socket.create_server(("", 0)) as listening:
         port = listening.getsockname()[1]
-        connecting(host, port, Allowed()).close()
-        with pytest.raises(Closed, match="a port of this peer"):
-            connecting(host, port, Allowed(closed=frozenset([port])))
+        start_connect(host, port, ProbePolicy()).close()
+        with pytest.raises(AddressBlockedError, match="a port of this peer"):
+            start_connect(host, port, ProbePolicy(blocked_ports=frozenset([port])))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a machine another address")
@@ -177,8 +177,16 @@ def printed_with_addresses(code: str, *addresses: str) -> str:
     """What Python prints in a network namespace of its own, whose loopback interface has these addresses."""
     added = "".join(f"ip address add {address}/24 dev lo; " for address in addresses)
     done = subprocess.run(
-        ["unshare", "--net", "sh", "-ec", f'ip link set lo up; {added}exec "$@"', "sh", *starting.python("-c", code)],
-        env=starting.inherited(),
+        [
+            "unshare",
+            "--net",
+            "sh",
+            "-ec",
+            f'ip link set lo up; {added}exec "$@"',
+            "sh",
+            *starting.python_command("-c", code),
+        ],
+        env=starting.inherited_environment(),
         capture_output=True,
         text=True,
         timeout=60,
@@ -191,4 +199,4 @@ def printed_with_addresses(code: str, *addresses: str) -> str:
 def test_the_same_port_of_another_machine_is_open() -> None:
     """`192.0.2.1` is nobody's, so the socket connects for ever."""
     with contextlib.suppress(OSError):  # a machine without a network has no way there
-        connecting("192.0.2.1", 7480, Allowed(closed=frozenset([7480]))).close()
+        start_connect("192.0.2.1", 7480, ProbePolicy(blocked_ports=frozenset([7480]))).close()

@@ -8,10 +8,10 @@ import contextlib
 import pytest
 
 from raftchaos.model.load import LoadParameters
-from raftchaos.probes.asking import Allowed
-from raftchaos.probes.ledgers.postgresql import PostgreSql
-from raftchaos.probes.ledgers.store import Refusal
-from raftchaos.probes.means import Own
+from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.ledgers.postgresql import PostgreSqlStore
+from raftchaos.probes.ledgers.store import StoreResponseError
+from raftchaos.probes.means import DirectAccess
 
 AUTHENTICATION_OK = 0
 SASL_START = 10
@@ -45,7 +45,9 @@ async def log_in(challenge_template: str, final_message: bytes) -> None:
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server, asyncio.timeout(30):
         url = f"postgresql://shop:secret@127.0.0.1:{server.sockets[0].getsockname()[1]}/shop"
-        store = PostgreSql(url, LoadParameters(url=url, requests_per_second=1), "book", Own(Allowed()))
+        store = PostgreSqlStore(
+            url, LoadParameters(url=url, requests_per_second=1), "book", DirectAccess(ProbePolicy())
+        )
         await store.read(1)
 
 
@@ -55,7 +57,7 @@ async def log_in(challenge_template: str, final_message: bytes) -> None:
     ids=["too many iterations", "no iterations", "foreign nonce", "malformed"],
 )
 async def test_an_invalid_challenge_is_refused(challenge_template: str) -> None:
-    with pytest.raises(Refusal, match="SCRAM challenge is not valid"):
+    with pytest.raises(StoreResponseError, match="SCRAM challenge is not valid"):
         await log_in(challenge_template, b"")
 
 
@@ -65,5 +67,5 @@ async def test_an_invalid_challenge_is_refused(challenge_template: str) -> None:
     ids=["forged signature", "no signature"],
 )
 async def test_a_server_must_prove_that_it_knows_the_password(final_message: bytes) -> None:
-    with pytest.raises(Refusal, match="does not know the password"):
+    with pytest.raises(StoreResponseError, match="does not know the password"):
         await log_in("r={nonce}server,s={salt},i=4096", final_message)

@@ -16,11 +16,11 @@ from aiohttp.test_utils import RawTestServer
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.probes.asking import Allowed
+from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess
 from tests.support.services.https_services import https_server
@@ -34,7 +34,7 @@ class Prober(ProbeProcess):
 
     def __init__(self, folder: Path) -> None:
         self.told: list[ProbeResult] = []
-        super().__init__(SystemClock(), Allowed(plugins=folder, secrets=folder), self.told.append)
+        super().__init__(SystemClock(), ProbePolicy(plugin_dir=folder, secret_dir=folder), self.told.append)
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ async def test_it_is_replaced_when_it_dies_or_freezes(prober: Prober, monkeypatc
     """And its successor asks the same."""
     await asyncio.sleep(0)
     assert prober.pid is None
-    prober.ask({"a": ROOT})
+    prober.set_probes({"a": ROOT})
     await until(lambda: len(prober.told) > 2, 60.0)
     assert {(result.key, result.outcome, result.failure) for result in prober.told} == {("a", "ok", None)}
     for number in (signal.SIGKILL, signal.SIGSTOP):
@@ -59,7 +59,7 @@ async def test_it_is_replaced_when_it_dies_or_freezes(prober: Prober, monkeypatc
         assert pid is not None
         os.kill(pid, number)
         with monkeypatch.context() as patch:
-            patch.setattr(limits, "PROBES_SILENT", 3)
+            patch.setattr(limits, "PROBES_SILENCE_TIMEOUT", 3)
             await until(lambda pid=pid: prober.pid != pid, 60.0)
         prober.told.clear()
         await until(lambda: prober.told, 60.0)
@@ -69,21 +69,21 @@ async def test_it_is_replaced_when_it_dies_or_freezes(prober: Prober, monkeypatc
 
 
 async def test_it_ends_when_nothing_is_asked_for_a_while(prober: Prober, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PROBES_IDLE", 1)
-    prober.ask({"a": ROOT})
+    monkeypatch.setattr(limits, "PROBES_IDLE_TIMEOUT", 1)
+    prober.set_probes({"a": ROOT})
     await until(lambda: prober.told, 60.0)
-    prober.ask({})
+    prober.set_probes({})
     await until(lambda: prober.pid is None, 60.0)
     assert prober.restarts == 0
     prober.told.clear()
-    prober.ask({"b": ROOT})
+    prober.set_probes({"b": ROOT})
     await until(lambda: prober.told, 60.0)
     assert {result.key for result in prober.told} == {"b"}
 
 
 async def test_it_knows_where_the_secrets_are(prober: Prober) -> None:
     parameters = {"url": "https://127.0.0.1:1/", "headers": {"Authorization": {"valueFrom": "token"}}}
-    prober.ask({"a": ResolvedProbe("a", "http", parameters, {})})
+    prober.set_probes({"a": ResolvedProbe("a", "http", parameters, {})})
     await until(lambda: prober.told, 60.0)
     assert prober.told[0].failure == SecretUnavailable("127.0.0.1", "token", "unreadable", "No such file or directory")
 
@@ -92,7 +92,7 @@ async def test_an_expression_that_never_ends_holds_nobody_up(prober: Prober, pub
     path = public / "text"
     path.write_text("ab" * 50_000)
     endless = ResolvedProbe("endless", "file", {"path": str(path)}, {"matches": "a[ab]{900}c"}, interval_seconds=0.1)
-    prober.ask({"endless": endless, "a": ROOT})
+    prober.set_probes({"endless": endless, "a": ROOT})
     await until(lambda: {result.key for result in prober.told} == {"endless", "a"}, 60.0)
     prober.told.clear()
     await until(lambda: sum(result.key == "a" for result in prober.told) > 4, 60.0)
@@ -139,7 +139,7 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
         }
         # Each probe runs only once: a connection that arrives while a server shuts down would never be closed.
         timing = {"timeout_seconds": 50.0, "interval_seconds": 3600.0}
-        prober.ask({key: ResolvedProbe(key, *one[:3], **timing) for key, one in asked.items()})
+        prober.set_probes({key: ResolvedProbe(key, *one[:3], **timing) for key, one in asked.items()})
         await until(lambda: {result.key for result in prober.told} == asked.keys(), 60.0)
     for result in prober.told:
         code = None if result.failure is None else result.failure.code
@@ -159,7 +159,7 @@ async def test_a_helper_that_dies_is_not_the_services_fault(prober: Prober, plac
     """All of them are replaced."""
     async with RawTestServer(well, host="127.0.0.1") as shop:
         up = ResolvedProbe("up", "http", {"url": f"http://127.0.0.1:{shop.port}/"}, {}, interval_seconds=0.1)
-        prober.ask({"up": up})
+        prober.set_probes({"up": up})
         await until(lambda: prober.told, 60.0)
         first = prober.pid
         psutil.Process(first).children()[place].kill()
@@ -185,10 +185,12 @@ async def counted() -> AsyncIterator[tuple[str, list[float]]]:
 
 async def test_a_load_ends_with_the_lease(counted: tuple[str, list[float]]) -> None:
     """The process knows when that is, so it does not matter whether main is there to say it."""
-    (address, came), cells = counted, list[tuple[str, Cell]]()
-    process = LoadProcess(SystemClock(), Allowed(), lambda key, cell: cells.append((key, Cell.decode(cell))))
+    (address, came), cells = counted, list[tuple[str, TrafficBucket]]()
+    process = LoadProcess(
+        SystemClock(), ProbePolicy(), lambda key, cell: cells.append((key, TrafficBucket.decode(cell)))
+    )
     running = asyncio.create_task(process.run())
-    process.send({"t/0": ResolvedLoad("redis", LoadParameters(address=address, requests_per_second=50.0))})
+    process.set_loads({"t/0": ResolvedLoad("redis", LoadParameters(address=address, requests_per_second=50.0))})
     await until(lambda: cells, 60.0)
     assert not came, "there is no lease yet"
     for _ in range(2):
@@ -196,7 +198,7 @@ async def test_a_load_ends_with_the_lease(counted: tuple[str, list[float]]) -> N
         process.on_renewed(end, 1)
         await until(lambda end=end: came and SystemClock.boot() > end + 1.0, 60.0)
         assert max(came) < end + 0.5
-    process.send({})
+    process.set_loads({})
     await until(lambda: sum(cell.counts["type"]["load"][0] for _, cell in cells) == len(came), 60.0)
     assert {key for key, _ in cells} == {"t/0"}
     assert {name for _, cell in cells for name in cell.counts["endpoint"]} == {"load redis"}

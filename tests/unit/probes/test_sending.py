@@ -30,11 +30,11 @@ from raftchaos.model.probe_failures import (
     TooManyOpenRequests,
 )
 from raftchaos.model.resolved import ResolvedLoad
-from raftchaos.probes.asking import Allowed
-from raftchaos.probes.loads import Loads
-from raftchaos.probes.means import Own
-from raftchaos.probes.messages import Wanted
-from raftchaos.probes.sending import Ended, Sending
+from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.loads import LoadRunner
+from raftchaos.probes.means import DirectAccess
+from raftchaos.probes.messages import LoadAssignment
+from raftchaos.probes.sending import LoadGenerator, RequestResult
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.waiting import until
 
@@ -75,9 +75,9 @@ class Load:
     """A load that runs within the test."""
 
     def __init__(self, *, rate: float = 100.0, may: Callable[[], bool] = lambda: True, **parameters: Any) -> None:
-        self.ended: list[Ended] = []
+        self.ended: list[RequestResult] = []
         load = LoadParameters(requests_per_second=rate, **parameters)
-        self.sending = Sending(load, self.ended.append, access=Own(Allowed()), has_lease=may)
+        self.sending = LoadGenerator(load, self.ended.append, access=DirectAccess(ProbePolicy()), has_lease=may)
         self._stop = asyncio.Event()
         self._task = asyncio.create_task(self.sending.run(self._stop))
 
@@ -85,7 +85,7 @@ class Load:
         """What was wrong with the requests, once all have ended."""
         self._stop.set()
         await self._task
-        assert not self.sending.waiting()
+        assert not self.sending.open_request_ages()
         return Counter(one.failure for one in self.ended)
 
 
@@ -99,13 +99,19 @@ async def test_a_stall_shows_in_each_request_that_was_due_meanwhile(service: Ser
         return 200
 
     service.answer = stalled
-    await until(lambda: sum(one > 0.2 for one in load.sending.waiting()) > 20 and max(load.sending.waiting()) > 1, 60.0)
+    await until(
+        lambda: (
+            sum(one > 0.2 for one in load.sending.open_request_ages()) > 20
+            and max(load.sending.open_request_ages()) > 1
+        ),
+        60.0,
+    )
     again.set()
     assert set(await load.end()) == {None}
-    slow = [one.seconds for one in load.ended if one.seconds > 0.2]
+    slow = [one.latency_seconds for one in load.ended if one.latency_seconds > 0.2]
     assert len(slow) > 20
     assert max(slow) > 0.9
-    steps = [later - due for due, later in itertools.pairwise(sorted(one.due for one in load.ended))]
+    steps = [later - due for due, later in itertools.pairwise(sorted(one.scheduled_at for one in load.ended))]
     assert all(step * 100 == pytest.approx(round(step * 100)) for step in steps), "they are due at an even rate"
 
 
@@ -114,7 +120,7 @@ async def test_a_service_that_dies_shows_as_failures(service: Service) -> None:
     await until(lambda: len(load.ended) >= 10, 60.0)
     service.answer = service.never
     before = len(load.ended)
-    await until(lambda: len(load.sending.waiting()) >= 10, 60.0)
+    await until(lambda: len(load.sending.open_request_ages()) >= 10, 60.0)
     failures = await load.end()
     assert failures[ResponseTimeout(0.5)] >= 10
     assert len(load.ended) == len(service.asked) > before, "those that nobody answered before the end count, too"
@@ -134,7 +140,7 @@ async def test_what_is_wrong_with_an_answer(service: Service) -> None:
     load = Load(url=f"http://{service.address}/")
     await until(lambda: len(load.ended) >= 3, 60.0)
     assert set(await load.end()) == {ErrorStatus(503)}
-    assert all(one.answered for one in load.ended)
+    assert all(one.has_response for one in load.ended)
 
 
 async def test_each_request_has_a_name_of_its_own(service: Service) -> None:
@@ -165,9 +171,9 @@ async def test_whom_a_load_trusts(tmp_path: Path) -> None:
         await until(lambda load=load: len(load.ended) >= 3, 60.0)
         assert set(await load.end()) == {failure}
     load = Load(url=url, ca_file="/nowhere.pem")
-    await until(lambda: load.sending.unsent, 60.0)
+    await until(lambda: load.sending.unsent_counts, 60.0)
     assert not await load.end()
-    assert set(load.sending.unsent) == {CertificatesUnreadable("/nowhere.pem", "No such file or directory")}
+    assert set(load.sending.unsent_counts) == {CertificatesUnreadable("/nowhere.pem", "No such file or directory")}
     await runner.cleanup()
 
 
@@ -183,11 +189,11 @@ async def test_connections_of_any_protocol(service: Service) -> None:
 async def test_what_this_machine_does_not_send_says_nothing_about_the_service(service: Service) -> None:
     for where in ({"url": "http://169.254.169.254/"}, {"address": "169.254.169.254:80"}):
         load = Load(**where)
-        await until(lambda load=load: load.sending.unsent, 60.0)
+        await until(lambda load=load: load.sending.unsent_counts, 60.0)
         assert not await load.end()
-        assert isinstance(next(iter(load.sending.unsent)), AddressForbidden)
+        assert isinstance(next(iter(load.sending.unsent_counts)), AddressForbidden)
     load = Load(url=f"http://{service.address}/", may=lambda: False)
-    await until(lambda: load.sending.unsent[SenderWithoutLease()] > 5, 60.0)
+    await until(lambda: load.sending.unsent_counts[SenderWithoutLease()] > 5, 60.0)
     assert not await load.end()
     assert not service.asked
 
@@ -197,9 +203,9 @@ async def test_a_refused_address_of_a_service_excuses_no_other(monkeypatch: pyte
     found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, 1)) for host in hosts]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
     load = Load(address="shop.example:1")
-    await until(lambda: load.ended or load.sending.unsent, 60.0)
+    await until(lambda: load.ended or load.sending.unsent_counts, 60.0)
     assert isinstance(next(iter(await load.end())), ConnectRefused | ConnectFailed)
-    assert not load.sending.unsent
+    assert not load.sending.unsent_counts
 
 
 async def test_a_load_that_broke_begins_again(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -207,23 +213,23 @@ async def test_a_load_that_broke_begins_again(service: Service, monkeypatch: pyt
         raise RuntimeError("of a kind that nobody has thought of")
 
     sends = LoadParameters(url=f"http://{service.address}/", requests_per_second=100.0)
-    wanted = Wanted({"t/0": ResolvedLoad("shoppers", sends)}, math.inf)
-    loads = Loads(Own(Allowed()))
+    wanted = LoadAssignment({"t/0": ResolvedLoad("shoppers", sends)}, math.inf)
+    loads = LoadRunner(DirectAccess(ProbePolicy()))
     with monkeypatch.context() as patch:
-        patch.setattr(Sending, "run", broken)
-        loads.want(wanted)
+        patch.setattr(LoadGenerator, "run", broken)
+        loads.assign(wanted)
         await asyncio.sleep(0.01)
-        loads.second()
-    loads.want(wanted)
+        loads.collect_report()
+    loads.assign(wanted)
     await until(lambda: service.asked, 60.0)
-    loads.want(Wanted({}, math.inf))
-    await until(lambda: not loads.second().cells, 60.0)
+    loads.assign(LoadAssignment({}, math.inf))
+    await until(lambda: not loads.collect_report().buckets, 60.0)
 
 
 async def test_only_so_many_wait_at_a_time(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "LOAD_OPEN", 5)
+    monkeypatch.setattr(limits, "MAX_OPEN_LOAD_REQUESTS", 5)
     service.answer = service.never
     load = Load(url=f"http://{service.address}/", timeout_seconds=1.0)
     await until(lambda: load.ended, 60.0)
-    assert len(load.sending.waiting()) <= 5
+    assert len(load.sending.open_request_ages()) <= 5
     assert TooManyOpenRequests(5) in await load.end()

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.process_driver import World
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.process_driver import ProxyProcessDriver
 
 
 @pytest.fixture
@@ -18,16 +18,16 @@ def socket_path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def process(socket_path: Path, tmp_path: Path) -> AsyncIterator[ProxyProcess]:
+async def process(socket_path: Path, tmp_path: Path) -> AsyncIterator[ProxySupervisor]:
     """A watched proxy process."""
-    supervisor = ProxyProcess(socket_path, SystemClock(), log_path=tmp_path / "proxy.log")
+    supervisor = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "proxy.log")
     await supervisor.start()
     yield supervisor
     await supervisor.stop()
 
 
 @pytest.fixture
-async def world(process: ProxyProcess) -> AsyncIterator[World]:
+async def world(process: ProxySupervisor) -> AsyncIterator[ProxyProcessDriver]:
     """A proxy process in front of an HTTP service and an echo service."""
-    async with World.open(process) as opened:
+    async with ProxyProcessDriver.open(process) as opened:
         yield opened

@@ -13,8 +13,8 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.agent.listening import listen_on
-from raftchaos.proxy.__main__ import event_loop
-from raftchaos.proxy.acceptor import Acceptor
+from raftchaos.proxy.__main__ import new_event_loop
+from raftchaos.proxy.acceptor import ProxyListener
 from tests.support.waiting import until
 
 Address = tuple[str, int]
@@ -54,7 +54,7 @@ async def test_a_port_that_refuses_is_taken_by_nobody_and_listens_again_beside_o
         served.append(Served())
         return served[-1]
 
-    acceptor = Acceptor(sock, accept)
+    acceptor = ProxyListener(sock, accept)
     await acceptor.start()
     stays = await connected(address)
     for turn in range(2):
@@ -85,15 +85,15 @@ async def test_a_port_may_listen_only_to_learn_that_somebody_comes(host: str) ->
 
     with listen_on(f"{host}:0") as sock:
         address = sock.getsockname()[:2]
-        acceptor = Acceptor(sock, accept)
+        acceptor = ProxyListener(sock, accept)
         await acceptor.start()
         for before in (True, False):  # it listened, or was closed
             acceptor.set_open(before)
             acceptor.set_open(True, came.set)
             clients = [socket.create_connection(address, 10) for _ in range(3)]
             await asyncio.wait_for(came.wait(), 10)
-            count, turned = acceptor.turn_away()
-            assert (count, len(turned), acceptor.turn_away()) == (3, 3, (0, []))
+            count, turned = acceptor.accept_for_reset()
+            assert (count, len(turned), acceptor.accept_for_reset()) == (3, 3, (0, []))
             for one in turned:
                 one.close()
             for client in clients:
@@ -110,12 +110,12 @@ async def test_a_port_may_listen_only_to_learn_that_somebody_comes(host: str) ->
 async def test_a_new_process_listens_on_a_socket_that_the_last_one_had_taken_down() -> None:
     sock = listen_on("127.0.0.1:0")
     address = sock.getsockname()
-    first = Acceptor(sock, asyncio.Protocol)
+    first = ProxyListener(sock, asyncio.Protocol)
     await first.start()
     stays = await connected(address)
     first.set_open(False)
     await first.stop()
-    second = Acceptor(sock, asyncio.Protocol)
+    second = ProxyListener(sock, asyncio.Protocol)
     await second.start()
     (await connected(address)).close()
     stays.close()
@@ -134,7 +134,7 @@ async def _turns_until_accepted(clients: int) -> int:
     with listen_on("127.0.0.1:0") as sock, contextlib.ExitStack() as open_ones:
         for _ in range(clients):
             open_ones.enter_context(socket.create_connection(sock.getsockname()))
-        acceptor = Acceptor(sock, accept)
+        acceptor = ProxyListener(sock, accept)
         await acceptor.start()
         turns = 0
         async with asyncio.timeout(10):
@@ -146,7 +146,7 @@ async def _turns_until_accepted(clients: int) -> int:
 
 
 def test_who_waits_to_be_accepted_does_not_wait_a_turn_of_the_busy_loop_for_each_before() -> None:
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(_turns_until_accepted(160)) < 40
 
 
@@ -160,7 +160,7 @@ async def _served_after_a_defect() -> None:
         return asyncio.Protocol()
 
     with listen_on("127.0.0.1:0") as sock:
-        acceptor = Acceptor(sock, accept)
+        acceptor = ProxyListener(sock, accept)
         await acceptor.start()
         try:
             async with asyncio.timeout(10):
@@ -172,8 +172,8 @@ async def _served_after_a_defect() -> None:
 
 
 def test_a_defect_costs_one_connection_and_not_the_port(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PROXY_ACCEPTS", 1)
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    monkeypatch.setattr(limits, "PROXY_ACCEPT_BATCH", 1)
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         runner.run(_served_after_a_defect())
 
 
@@ -185,7 +185,7 @@ async def test_an_acceptor_for_which_file_descriptors_are_lacking_lets_nobody_in
         return entered[-1]
 
     with listen_on("127.0.0.1:0") as sock:
-        acceptor = Acceptor(sock, accept)
+        acceptor = ProxyListener(sock, accept)
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         free = os.dup(sock.fileno())
         os.close(free)
@@ -207,7 +207,7 @@ async def test_an_acceptor_for_which_file_descriptors_are_lacking_lets_nobody_in
 async def test_who_comes_under_a_fault_while_file_descriptors_are_lacking_is_served_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("raftchaos.proxy.acceptor._LISTEN_RETRY", 0.01)
+    monkeypatch.setattr("raftchaos.proxy.acceptor._LISTEN_RETRY_SECONDS", 0.01)
     served: list[Served] = []
     tries = 0
 
@@ -218,10 +218,10 @@ async def test_who_comes_under_a_fault_while_file_descriptors_are_lacking_is_ser
     def come() -> None:
         nonlocal tries
         tries += 1
-        acceptor.greet(lambda accepted, _: acceptor.admit(accepted, (0.0, None)))
+        acceptor.accept_pending(lambda accepted, _: acceptor.admit(accepted, (0.0, None)))
 
     with listen_on("127.0.0.1:0") as sock, socket.create_connection(sock.getsockname(), 10) as waits:
-        acceptor = Acceptor(sock, accept)
+        acceptor = ProxyListener(sock, accept)
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         free = os.dup(sock.fileno())
         os.close(free)

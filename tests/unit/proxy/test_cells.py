@@ -8,15 +8,15 @@ import signal
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import Cell
-from raftchaos.core.measures.histogram import ACCURACY
-from raftchaos.proxy.cells import Folding
+from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.measures.histogram import RELATIVE_ERROR
+from raftchaos.proxy.cells import TrafficAggregator
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.counts import endpoint_of
 from raftchaos.proxy.heads import parse_request
-from raftchaos.proxy.toxic import Fault
-from tests.support.proxy.engine_driver import Driver, fault
-from tests.support.proxy.process_driver import World, hang_up
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer
 from tests.support.waiting import until
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -26,13 +26,13 @@ def ask(target: str, method: str = "GET") -> bytes:
     return f"{method} {target} HTTP/1.1\r\nHost: a\r\n\r\n".encode()
 
 
-def closed(driver: Driver) -> Cell:
+def closed(driver: EngineDriver) -> TrafficBucket:
     driver.catch_up()
-    return Cell.decode(driver.folding.close(1_700_000_000, {}).encode())
+    return TrafficBucket.decode(driver.folding.close_second(1_700_000_000, {}).encode())
 
 
 def test_a_request_takes_from_its_head_to_the_end_of_its_response() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     for _ in range(3):
         driver.client(ask("/cart/17?x=1"))
         driver.advance(0.2)
@@ -42,31 +42,31 @@ def test_a_request_takes_from_its_head_to_the_end_of_its_response() -> None:
     driver.client(ask("/cart/18"))
     driver.service(b"HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n")
     driver.client(ask("/lost"))
-    driver.engine.drop()
+    driver.engine.on_abort()
     cell = closed(driver)
     assert cell.counts["type"] == {"request": (5, 2)}
     assert cell.counts["endpoint"] == {"GET /cart/{id}": (4, 1), "GET /lost": (1, 1)}
     assert cell.counts["status"] == {"200": (3, 0), "503": (1, 1)}
     assert cell.counts["protocol"] == {"http": (5, 2)}
     assert cell.latencies[""].count == 4
-    assert cell.latencies["GET /cart/{id}"].quantile(0.75) == pytest.approx(250, rel=2 * ACCURACY)
+    assert cell.latencies["GET /cart/{id}"].quantile(0.75) == pytest.approx(250, rel=2 * RELATIVE_ERROR)
     assert len(cell.samples) + cell.unsampled == 5
     assert closed(driver).counts == {}, "the next second begins anew"
 
 
 @pytest.mark.parametrize("parameters", [{"latencyMs": 400}, {"latencyMs": 400, "direction": "upstream"}])
 def test_what_a_fault_adds_counts(parameters: dict[str, object]) -> None:
-    driver = Driver([fault("latency", **parameters)])
+    driver = EngineDriver([fault("latency", **parameters)])
     driver.client(ask("/a"))
     driver.advance(0.4)
     driver.service(OK)
     driver.advance(0.4)
     assert b"ok" in driver.sent[1]
-    assert closed(driver).latencies[""].quantile(0.5) >= 400 * (1 - ACCURACY)
+    assert closed(driver).latencies[""].quantile(0.5) >= 400 * (1 - RELATIVE_ERROR)
 
 
 def test_the_answer_of_a_fault_counts_with_its_status() -> None:
-    driver = Driver([fault("http_error")])
+    driver = EngineDriver([fault("http_error")])
     driver.client(ask("/a"))
     cell = closed(driver)
     ((status, counts),) = cell.counts["status"].items()
@@ -85,13 +85,15 @@ def test_the_answer_of_a_fault_counts_with_its_status() -> None:
         (b"CONNECT a:443 HTTP/1.1\r\nHost: a\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n"),
     ],
 )
-def test_a_request_that_switches_the_protocol_was_served(faults: list[Fault], request_: bytes, answer: bytes) -> None:
-    driver = Driver(faults)
+def test_a_request_that_switches_the_protocol_was_served(
+    faults: list[TrafficFault], request_: bytes, answer: bytes
+) -> None:
+    driver = EngineDriver(faults)
     driver.client(request_)
     driver.service(answer)
     driver.client(b"\x81\x82\0\0\0\0hi")
     driver.service(b"\x81\x02HI")
-    driver.engine.drop()
+    driver.engine.on_abort()
     assert closed(driver).counts["type"]["request"] == (1, 0)
 
 
@@ -99,10 +101,10 @@ def test_a_request_that_switches_the_protocol_was_served(faults: list[Fault], re
 @pytest.mark.parametrize(("first", "failed"), [(UPSTREAM, 0), (DOWNSTREAM, 1)])
 @pytest.mark.parametrize("in_order", [True, False])
 def test_a_stream_of_events_ends_when_its_client_leaves(
-    faults: list[Fault], first: int, failed: int, in_order: bool
+    faults: list[TrafficFault], first: int, failed: int, in_order: bool
 ) -> None:
     """One that the service breaks off has failed."""
-    driver = Driver(faults)
+    driver = EngineDriver(faults)
     driver.client(ask("/events"))
     driver.service(
         b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n:\n\n\r\n"
@@ -112,50 +114,50 @@ def test_a_stream_of_events_ends_when_its_client_leaves(
         if in_order:
             driver.eof(direction)
         else:
-            driver.engine.failed(direction, driver.now)
-    driver.engine.drop()
+            driver.engine.on_error(direction, driver.now)
+    driver.engine.on_abort()
     cell = closed(driver)
     assert cell.counts["type"]["request"] == (1, failed)
     assert [latencies.quantile(0.5) for latencies in cell.latencies.values()] == pytest.approx(
-        [] if failed else [1000.0] * 2, rel=2 * ACCURACY
+        [] if failed else [1000.0] * 2, rel=2 * RELATIVE_ERROR
     )
 
 
 def test_a_response_without_a_length_ends_with_its_connection() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(ask("/a"))
     driver.service(b"HTTP/1.1 200 OK\r\n\r\nsome")
     driver.advance(0.1)
     driver.eof(1)
     cell = closed(driver)
     assert cell.counts["status"] == {"200": (1, 0)}
-    assert cell.latencies[""].quantile(0.5) == pytest.approx(100, rel=2 * ACCURACY)
+    assert cell.latencies[""].quantile(0.5) == pytest.approx(100, rel=2 * RELATIVE_ERROR)
 
 
 def test_what_faults_did_is_counted_by_fault_and_type() -> None:
-    folding = Folding()
-    folding.fault("r", "rate_limit")
-    folding.fault("s", "bandwidth")
-    folding.close(1, {"r": {"touched": 5}, "s": {"touched": 100, "connections": 1}})
-    cell = folding.close(2, {"r": {"touched": 8}, "s": {"touched": 900, "connections": 3}})
+    folding = TrafficAggregator()
+    folding.register_fault("r", "rate_limit")
+    folding.register_fault("s", "bandwidth")
+    folding.close_second(1, {"r": {"touched": 5}, "s": {"touched": 100, "connections": 1}})
+    cell = folding.close_second(2, {"r": {"touched": 8}, "s": {"touched": 900, "connections": 3}})
     assert cell.counts["fault"] == {"rate_limit": (3, 0), "bandwidth": (2, 0)}
     assert cell.counts["type"] == {"rate_limited": (3, 0), "shaped": (2, 0)}
 
 
 def test_the_busiest_endpoints_are_kept_and_everything_is_bounded() -> None:
-    folding = Folding()
-    counts = folding.proxy("p")
+    folding = TrafficAggregator()
+    counts = folding.counters_for("p")
     for place in range(3000):
         letters = "".join(chr(97 + place // 26**power % 26) for power in range(3))
-        counts.ended(parse_request(ask(f"/x/{letters}")), 200, 0.01)
+        counts.record_request(parse_request(ask(f"/x/{letters}")), 200, 0.01)
     for _ in range(10):
-        counts.ended(parse_request(ask("/x/aaa")), 200, 0.01)
-    cell = folding.close(1, {})
-    assert len(cell.counts["endpoint"]) <= limits.EVENT_ENDPOINTS + 1
+        counts.record_request(parse_request(ask("/x/aaa")), 200, 0.01)
+    cell = folding.close_second(1, {})
+    assert len(cell.counts["endpoint"]) <= limits.MAX_EVENT_ENDPOINTS + 1
     assert sum(count for count, _ in cell.counts["endpoint"].values()) == cell.events == 3010
     assert cell.counts["endpoint"]["GET /x/aaa"] == (11, 0)
-    assert len(cell.samples) == limits.CELL_SAMPLES
-    assert Cell.decode(cell.encode()).encode() == cell.encode()
+    assert len(cell.samples) == limits.MAX_BUCKET_SAMPLES
+    assert TrafficBucket.decode(cell.encode()).encode() == cell.encode()
 
 
 @pytest.mark.parametrize(
@@ -167,19 +169,19 @@ def test_the_busiest_endpoints_are_kept_and_everything_is_bounded() -> None:
         ("/t/deadbeef01", "GET /t/{id}"),
         ("/api/v1/checkout", "GET /api/v1/checkout"),
         ('/a"b\n', "GET /a'b?"),
-        ("/" + "/long" * 100, ("GET //long" + "/long" * 100)[: limits.ENDPOINT]),
+        ("/" + "/long" * 100, ("GET //long" + "/long" * 100)[: limits.MAX_ENDPOINT_LENGTH]),
     ],
 )
 def test_identifiers_are_folded(path: str, name: str) -> None:
     assert endpoint_of("GET", path) == name
 
 
-async def test_a_process_sends_a_cell_a_second(world: World) -> None:
+async def test_a_process_sends_a_cell_a_second(world: ProxyProcessDriver) -> None:
     """What clients asked for stands in the cells of these seconds, with the latency that a fault gave it."""
-    cells: list[Cell] = []
+    cells: list[TrafficBucket] = []
 
     def requests() -> int:
-        cells.extend(map(Cell.decode, world.process.take_cells()))
+        cells.extend(map(TrafficBucket.decode, world.process.take_buckets()))
         return sum(cell.counts.get("type", {}).get("request", (0, 0))[0] for cell in cells)
 
     for _ in range(20):
@@ -194,20 +196,20 @@ async def test_a_process_sends_a_cell_a_second(world: World) -> None:
     whole = latencies[0]
     for histogram in latencies[1:]:
         whole.merge(histogram)
-    assert whole.quantile(0.5) < 300 * (1 - ACCURACY) <= whole.quantile(1.0)
+    assert whole.quantile(0.5) < 300 * (1 - RELATIVE_ERROR) <= whole.quantile(1.0)
     assert sum(count for bucket, count in whole.counts.items() if count) == 23
     assert sum(cell.counts.get("type", {}).get("shaped", (0, 0))[0] for cell in cells) == 3
     assert [cell.at for cell in cells] == sorted({cell.at for cell in cells})
 
 
-async def test_a_cell_says_what_reached_each_proxy(world: World) -> None:
+async def test_a_cell_says_what_reached_each_proxy(world: ProxyProcessDriver) -> None:
     """Also what a fault broke before its request was seen; a closed port sees nobody."""
 
     async def arrived(least: int) -> list[tuple[int, int] | None]:
         found: list[tuple[int, int] | None] = []
 
         def enough() -> bool:
-            found.extend(Cell.decode(data).arrivals.get("web") for data in world.process.take_cells())
+            found.extend(TrafficBucket.decode(data).arrivals.get("web") for data in world.process.take_buckets())
             return len(found) >= least and (None in found or sum(max(one) for one in found if one) >= least)
 
         await until(enough)
@@ -230,18 +232,20 @@ async def test_a_cell_says_what_reached_each_proxy(world: World) -> None:
     assert None in await arrived(1)
 
 
-async def test_a_cell_says_how_many_connections_clients_keep(world: World) -> None:
+async def test_a_cell_says_how_many_connections_clients_keep(world: ProxyProcessDriver) -> None:
     async def keep(count: int) -> None:
-        await until(lambda: count in {Cell.decode(data).kept for data in world.process.take_cells()})
+        await until(
+            lambda: count in {TrafficBucket.decode(data).open_connections for data in world.process.take_buckets()}
+        )
 
     first, *_ = [await world.connect() for _ in range(3)]
     await keep(3)
-    await hang_up(first[1])
+    await close_writer(first[1])
     await world.get()
     await keep(2)
 
 
-async def test_main_knows_what_was_relayed_without_asking(world: World) -> None:
+async def test_main_knows_what_was_relayed_without_asking(world: ProxyProcessDriver) -> None:
     """A scrape does not wait for a process that hangs, and counters do not fall when it goes."""
     await world.get()
     await until(lambda: world.process.traffic.requests["2xx"] == 1)
@@ -253,28 +257,28 @@ async def test_main_knows_what_was_relayed_without_asking(world: World) -> None:
 
 
 def test_all_proxies_fold_into_one_cell() -> None:
-    folding = Folding()
-    for driver in (Driver(folding=folding), Driver(folding=folding)):
+    folding = TrafficAggregator()
+    for driver in (EngineDriver(folding=folding), EngineDriver(folding=folding)):
         driver.client(ask("/a"))
         driver.service(OK)
         driver.catch_up()
-    assert folding.close(1, {}).counts["endpoint"] == {"GET /a": (2, 0)}
+    assert folding.close_second(1, {}).counts["endpoint"] == {"GET /a": (2, 0)}
 
 
 def test_a_cell_names_no_more_proxies_than_main_reads() -> None:
-    folding = Folding()
-    for number in range(limits.PROXIES + 1):
-        folding.proxy(f"p{number}").exchanged("tcp", 0.1, failed=False)
-        folding.remove(f"p{number}")
-    cell = folding.close(1, {})
-    cell.arrivals = {f"p{number}": (1, 1) for number in range(limits.PROXIES)}
-    read = Cell.decode(cell.encode())
-    assert (len(read.proxies), len(read.arrivals)) == (limits.PROXIES, limits.PROXIES)
+    folding = TrafficAggregator()
+    for number in range(limits.MAX_PROXIES + 1):
+        folding.counters_for(f"p{number}").record_opaque_exchange("tcp", 0.1, failed=False)
+        folding.remove_proxy(f"p{number}")
+    cell = folding.close_second(1, {})
+    cell.arrivals = {f"p{number}": (1, 1) for number in range(limits.MAX_PROXIES)}
+    read = TrafficBucket.decode(cell.encode())
+    assert (len(read.proxies), len(read.arrivals)) == (limits.MAX_PROXIES, limits.MAX_PROXIES)
 
 
 def test_what_faults_touched_is_counted_by_endpoint() -> None:
     slow = fault("latency", latencyMs=300, match={"path": "/slow"})
-    driver = Driver([slow])
+    driver = EngineDriver([slow])
     for target in ("/slow", "/quick"):
         driver.client(ask(target))
         driver.service(OK)
@@ -284,8 +288,8 @@ def test_what_faults_touched_is_counted_by_endpoint() -> None:
     assert traffic.affected == {"GET /slow": 1}
     assert traffic.requests["2xx"] == traffic.protocols["http"] == traffic.observed.count == 2
     assert slow.effect.delays.count == slow.effect.report()["requests"] == 1
-    assert slow.effect.delays.quantile(0.5) == pytest.approx(300, rel=2 * ACCURACY)
-    changed = Driver([fault("http_error", probability=1.0), fault("bandwidth")])
+    assert slow.effect.delays.quantile(0.5) == pytest.approx(300, rel=2 * RELATIVE_ERROR)
+    changed = EngineDriver([fault("http_error", probability=1.0), fault("bandwidth")])
     changed.client(ask("/bad"))
     changed.advance(10.0)
     closed(changed)
@@ -293,20 +297,20 @@ def test_what_faults_touched_is_counted_by_endpoint() -> None:
 
 
 def test_touched_endpoints_are_bounded_and_make_room_when_they_are_idle() -> None:
-    folding, hour = Folding(), int(limits.EVENT_IDLE)
-    counts = folding.proxy("p")
-    for number in range(limits.ENDPOINT_SERIES + 5):
-        counts.touch(parse_request(ask(f"/{'x' * (number + 1)}")))
-    folding.close(1_700_000_000, {})
-    assert len(folding.traffic.affected) == limits.ENDPOINT_SERIES + 1
+    folding, hour = TrafficAggregator(), int(limits.EVENT_NAME_IDLE_TIMEOUT)
+    counts = folding.counters_for("p")
+    for number in range(limits.MAX_ENDPOINT_SERIES + 5):
+        counts.record_touched(parse_request(ask(f"/{'x' * (number + 1)}")))
+    folding.close_second(1_700_000_000, {})
+    assert len(folding.traffic.affected) == limits.MAX_ENDPOINT_SERIES + 1
     assert folding.traffic.affected["other"] == 5
-    counts.touch(parse_request(ask("/x")))
-    folding.close(1_700_000_000 + hour, {})
-    counts.touch(parse_request(ask("/new")))
-    folding.close(1_700_000_001 + hour, {})
+    counts.record_touched(parse_request(ask("/x")))
+    folding.close_second(1_700_000_000 + hour, {})
+    counts.record_touched(parse_request(ask("/new")))
+    folding.close_second(1_700_000_001 + hour, {})
     assert folding.traffic.affected["GET /new"] == 1
     assert folding.traffic.affected["GET /x"] == 2
-    assert len(folding.traffic.affected) == limits.ENDPOINT_SERIES + 1
+    assert len(folding.traffic.affected) == limits.MAX_ENDPOINT_SERIES + 1
 
 
 @pytest.mark.parametrize(
@@ -315,33 +319,33 @@ def test_touched_endpoints_are_bounded_and_make_room_when_they_are_idle() -> Non
     ids=["of connections", "of requests"],
 )
 def test_what_a_sample_takes_in_and_what_it_leaves_out_are_two_groups(sample: dict[str, object]) -> None:
-    slow, folding = fault("latency", latencyMs=400, sample=sample), Folding()
+    slow, folding = fault("latency", latencyMs=400, sample=sample), TrafficAggregator()
     for number in range(40):
-        driver = Driver([slow], folding=folding)
+        driver = EngineDriver([slow], folding=folding)
         driver.client(f"GET / HTTP/1.1\r\nHost: a\r\nX-User: {number}\r\n\r\n".encode())
         driver.service(OK)
         driver.advance(0.5)
-    untouched = Driver([], folding=folding)
+    untouched = EngineDriver([], folding=folding)
     untouched.client(ask("/"))
     untouched.service(OK)
     untouched.catch_up()
-    cell = Cell.decode(folding.close(1_700_000_000, {}).encode())
+    cell = TrafficBucket.decode(folding.close_second(1_700_000_000, {}).encode())
     taken, left = cell.groups["sampled"], cell.groups["control"]
     assert taken.requests + left.requests == 40
     assert 5 < taken.requests < 35
     assert left.requests == slow.effect.report()["control"]
-    assert taken.latencies.quantile(0.01) >= 400 * (1 - ACCURACY)
+    assert taken.latencies.quantile(0.01) >= 400 * (1 - RELATIVE_ERROR)
     assert left.latencies.quantile(1.0) < 100
     assert cell.counts["type"]["request"][0] == 41
-    assert Cell.decode(folding.close(1_700_000_001, {}).encode()).groups == {}
+    assert TrafficBucket.decode(folding.close_second(1_700_000_001, {}).encode()).groups == {}
 
 
 def test_when_its_fault_is_over_a_connection_is_in_no_group() -> None:
-    driver = Driver([fault("latency", sample={"percent": 0, "by": "connection"})])
+    driver = EngineDriver([fault("latency", sample={"percent": 0, "by": "connection"})])
     driver.client(ask("/a"))
     driver.service(OK)
     assert closed(driver).groups["control"].requests == 1
-    driver.run(driver.engine.set_faults([], driver.now))
+    driver.execute(driver.engine.set_faults([], driver.now))
     driver.client(ask("/a"))
     driver.service(OK)
     assert closed(driver).groups == {}

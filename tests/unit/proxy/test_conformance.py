@@ -12,9 +12,9 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.fakes.fake_data_plane import InMemoryProxy
-from tests.support.proxy.process_driver import World, boot, listener
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, listener
 
 
 @dataclass
@@ -27,7 +27,7 @@ class Subject:
 @pytest.fixture(params=["twin", "process"])
 async def subject(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Subject]:
     if request.param == "twin":
-        twin = InMemoryProxy(SystemClock())
+        twin = FakeDataPlane(SystemClock())
         sock = listener()
         await twin.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), sock)
 
@@ -37,9 +37,9 @@ async def subject(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
         yield Subject(twin, touch)
         sock.close()
         return
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock())
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock())
     await process.start()
-    async with World.open(process) as world:
+    async with ProxyProcessDriver.open(process) as world:
 
         async def send(run: str) -> None:
             await world.get()
@@ -49,7 +49,7 @@ async def subject(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
 
 
 async def inject(subject: Subject, run: str = "r@web", proxy: str = "web", lease: float = 60.0) -> None:
-    await subject.proxy.inject(FaultSpec(run, "http_error", proxy, {"statusCode": 503}, 1, boot() + lease))
+    await subject.proxy.inject(FaultSpec(run, "http_error", proxy, {"statusCode": 503}, 1, boot_time() + lease))
 
 
 async def test_a_fault_counts_until_it_is_forgotten(subject: Subject) -> None:
@@ -58,10 +58,10 @@ async def test_a_fault_counts_until_it_is_forgotten(subject: Subject) -> None:
     await inject(subject)
     await subject.traffic("r@web")
     assert (await subject.proxy.effects())["r@web"]["touched"] == 1
-    assert await subject.proxy.active() == {"r@web": ("http_error", "web")}
+    assert await subject.proxy.active_keys() == {"r@web": ("http_error", "web")}
     for _ in range(2):
         assert (await subject.proxy.revert("r@web"))["touched"] == 1
-    assert await subject.proxy.active() == {}
+    assert await subject.proxy.active_keys() == {}
     await subject.traffic("r@web")
     assert (await subject.proxy.effects())["r@web"]["touched"] == 1
     for _ in range(2):
@@ -72,11 +72,11 @@ async def test_a_fault_counts_until_it_is_forgotten(subject: Subject) -> None:
 async def test_a_fault_gets_other_values_and_counts_on(subject: Subject) -> None:
     await inject(subject)
     await subject.traffic("r@web")
-    await subject.proxy.inject(FaultSpec("r@web", "http_abort", "web", {}, 2, boot() + 60))
-    assert await subject.proxy.active() == {"r@web": ("http_abort", "web")}
+    await subject.proxy.inject(FaultSpec("r@web", "http_abort", "web", {}, 2, boot_time() + 60))
+    assert await subject.proxy.active_keys() == {"r@web": ("http_abort", "web")}
     assert (await subject.proxy.effects())["r@web"]["touched"] == 1
     assert (await subject.proxy.revert("r@web"))["touched"] == 1
-    assert await subject.proxy.active() == {}
+    assert await subject.proxy.active_keys() == {}
 
 
 async def test_an_unknown_fault_reverts_to_nothing(subject: Subject) -> None:
@@ -95,10 +95,10 @@ async def test_what_cannot_be_is_refused(subject: Subject) -> None:
 
 async def test_a_lease_that_has_ended_takes_its_faults_along(subject: Subject) -> None:
     await inject(subject, lease=0.05)
-    end = boot() + 0.05
-    while boot() <= end:
+    end = boot_time() + 0.05
+    while boot_time() <= end:
         pass
-    subject.proxy.set_lease(boot() + 60)
+    subject.proxy.set_lease(boot_time() + 60)
     await subject.traffic("r@web")
     assert (await subject.proxy.effects())["r@web"]["touched"] == 0
     await inject(subject, "later@web")

@@ -11,10 +11,18 @@ import pytest
 from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import UsageError
-from tests.support.proxy.process_driver import LEASE, World, boot, hang_up, listener, read_response, request
+from tests.support.proxy.process_driver import (
+    LEASE_SECONDS,
+    ProxyProcessDriver,
+    boot_time,
+    close_writer,
+    listener,
+    read_response,
+    request,
+)
 
 
-async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: World) -> None:
+async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: ProxyProcessDriver) -> None:
     with listener() as sock, listener() as unused:
         port = unused.getsockname()[1]
         unused.close()
@@ -55,7 +63,7 @@ async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: World
         assert "down" not in await world.process.stats()
 
 
-async def test_clients_of_a_proxy_of_both_families_are_matched_by_their_own_address(world: World) -> None:
+async def test_clients_of_a_proxy_of_both_families_are_matched_by_their_own_address(world: ProxyProcessDriver) -> None:
     with listen_on("[::]:0") as sock:
         listen = f"[::]:{sock.getsockname()[1]}"
         await world.process.add_proxy(ProxySpec("both", listen, world.upstreams["echo"]), sock)
@@ -64,13 +72,13 @@ async def test_clients_of_a_proxy_of_both_families_are_matched_by_their_own_addr
             reader, writer = await asyncio.open_connection(host, sock.getsockname()[1])
             writer.write(b"\x00")
             assert await reader.readexactly(1) == b"\x00"
-            await hang_up(writer)
+            await close_writer(writer)
         effect = (await world.process.effects())[run]
         assert (effect["connections"], effect["unmatched"]) == (1, 1)
         await world.process.remove_proxy("both")
 
 
-async def test_a_client_that_does_not_read_holds_only_itself(world: World) -> None:
+async def test_a_client_that_does_not_read_holds_only_itself(world: ProxyProcessDriver) -> None:
     """The proxy buffers a bounded amount for it, and goes on with others."""
     reader, writer = await world.connect("echo")
     writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -90,7 +98,7 @@ async def test_a_client_that_does_not_read_holds_only_itself(world: World) -> No
         await reader.read()
 
 
-async def test_a_client_that_does_not_read_its_errors_is_held_back(world: World) -> None:
+async def test_a_client_that_does_not_read_its_errors_is_held_back(world: ProxyProcessDriver) -> None:
     await world.inject("http_error", body="e" * 4000)
     reader, writer = await world.connect()
     writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -108,15 +116,15 @@ async def test_a_client_that_does_not_read_its_errors_is_held_back(world: World)
         await reader.read()
 
 
-async def test_a_bad_address_is_refused(world: World) -> None:
+async def test_a_bad_address_is_refused(world: ProxyProcessDriver) -> None:
     with listener() as sock:
         for listen, upstream in (("nowhere", "127.0.0.1:1"), ("127.0.0.1:1", "127.0.0.1:0"), ("a:1", "b:99999")):
             with pytest.raises(UsageError):
                 await world.process.add_proxy(ProxySpec("bad", listen, upstream), sock)
 
 
-async def test_connections_go_on_when_a_fault_gets_other_values(world: World) -> None:
-    run, end = "toxic", boot() + LEASE
+async def test_connections_go_on_when_a_fault_gets_other_values(world: ProxyProcessDriver) -> None:
+    run, end = "toxic", boot_time() + LEASE_SECONDS
     await world.process.inject(FaultSpec(run, "blackhole", "echo", {"afterwards": "close", "order": 1}, 1, end))
     reader, writer = await world.connect("echo")
     writer.write(b"held")

@@ -18,20 +18,20 @@ import pytest
 from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.errors import FaultRefused, MachineUnusable, ProxyUnavailable, Refused
+from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
 from raftchaos.faults.undo_plan import UndoPass
-from raftchaos.identity.local import listens
+from raftchaos.identity.local import is_listening
 from raftchaos.proxy import control
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.process import ProxyProcess
+from raftchaos.proxy.process import ProxySupervisor
 from raftchaos.proxy.server import open_control_socket
 from raftchaos.records.record import to_plain
 from raftchaos.records.wire import encode
-from tests.support.proxy.process_driver import World, boot, connected, listener, revert
+from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, listener, revert
 from tests.support.waiting import until
 
 
-async def test_a_call_that_is_given_up_does_no_harm_to_others(process: ProxyProcess, socket_path: Path) -> None:
+async def test_a_call_that_is_given_up_does_no_harm_to_others(process: ProxySupervisor, socket_path: Path) -> None:
     assert process.pid is not None
     async with connected(socket_path) as client:
         await client.hello()
@@ -52,7 +52,7 @@ async def test_a_call_that_is_given_up_does_no_harm_to_others(process: ProxyProc
         assert not client.is_closed
 
 
-async def test_waiting_for_one_s_turn_is_no_silence_of_the_process(process: ProxyProcess, socket_path: Path) -> None:
+async def test_waiting_for_one_s_turn_is_no_silence_of_the_process(process: ProxySupervisor, socket_path: Path) -> None:
     assert process.pid is not None
     async with connected(socket_path) as client:
         os.kill(process.pid, signal.SIGSTOP)
@@ -64,14 +64,14 @@ async def test_waiting_for_one_s_turn_is_no_silence_of_the_process(process: Prox
         assert await first == await second == {}
 
 
-async def test_the_control_socket_is_private_and_taken_once(process: ProxyProcess, socket_path: Path) -> None:
+async def test_the_control_socket_is_private_and_taken_once(process: ProxySupervisor, socket_path: Path) -> None:
     assert stat.S_IMODE(os.stat(socket_path).st_mode) == 0o600
-    with pytest.raises(MachineUnusable, match="another proxy process is running"):
+    with pytest.raises(HostEnvironmentError, match="another proxy process is running"):
         open_control_socket(socket_path)
     code = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, stderr=subprocess.DEVNULL
     )
-    assert await asyncio.wait_for(code.wait(), 20) == MachineUnusable.spec.exit_code
+    assert await asyncio.wait_for(code.wait(), 20) == HostEnvironmentError.spec.exit_code
     assert process.ready
 
 
@@ -82,7 +82,7 @@ def test_a_stale_socket_is_replaced_and_a_foreign_file_is_not(tmp_path: Path) ->
     open_control_socket(path).close()
     path.unlink()
     path.write_text("mine")
-    with pytest.raises(MachineUnusable, match="is not a socket"):
+    with pytest.raises(HostEnvironmentError, match="is not a socket"):
         open_control_socket(path)
     assert path.read_text() == "mine"
 
@@ -90,16 +90,16 @@ def test_a_stale_socket_is_replaced_and_a_foreign_file_is_not(tmp_path: Path) ->
 async def test_a_socket_may_have_a_path_that_is_too_long_for_the_kernel(tmp_path: Path) -> None:
     path = tmp_path / ("x" * 200) / "proxy"
     path.parent.mkdir()
-    process = ProxyProcess(path, SystemClock())
+    process = ProxySupervisor(path, SystemClock())
     await process.start()
     try:
-        assert listens(path)
+        assert is_listening(path)
         assert control.call_all(path, [{"do": "hello"}])[0]["pid"] == process.pid
         with UndoPass() as undo:
             assert undo.revert_on_proxies([{"socket": str(path), "key": "none"}]) == [{}]
     finally:
         await process.stop()
-    assert not listens(path)
+    assert not is_listening(path)
 
 
 GARBAGE = {
@@ -116,19 +116,21 @@ GARBAGE = {
 
 
 @pytest.mark.parametrize("garbage", GARBAGE.values(), ids=GARBAGE)
-async def test_garbage_on_the_control_socket_closes_that_connection_only(process: ProxyProcess, garbage: bytes) -> None:
+async def test_garbage_on_the_control_socket_closes_that_connection_only(
+    process: ProxySupervisor, garbage: bytes
+) -> None:
     reader, writer = await asyncio.open_unix_connection(process.socket_path)
     writer.write(garbage)
     writer.write_eof()
-    assert await asyncio.wait_for(reader.read(), limits.CONTROL_CALL + 5) == b""
+    assert await asyncio.wait_for(reader.read(), limits.CONTROL_CALL_TIMEOUT + 5) == b""
     writer.close()
     assert await process.effects() == {}
     assert process.restarts == 0
 
 
-async def test_requests_that_make_no_sense_are_declined(world: World, socket_path: Path) -> None:
+async def test_requests_that_make_no_sense_are_declined(world: ProxyProcessDriver, socket_path: Path) -> None:
     async with connected(socket_path) as client:
-        good = FaultSpec("r", "latency", "web", {}, 1, boot() + 60)
+        good = FaultSpec("r", "latency", "web", {}, 1, boot_time() + 60)
         spec, proxy = to_plain(good), {"name": "x", "listen": "127.0.0.1:1", "upstream": "127.0.0.1:2"}
         bad = [
             ("fly", None, "not an operation of the proxy process"),
@@ -156,31 +158,33 @@ async def test_requests_that_make_no_sense_are_declined(world: World, socket_pat
         await client.inject(good)
         await client.inject(good)
         with pytest.raises(FaultRefused, match=r"at `\$.latencyMs`"):
-            await client.inject(FaultSpec("r", "latency", "web", {"latencyMs": -5}, 1, boot() + 60))
+            await client.inject(FaultSpec("r", "latency", "web", {"latencyMs": -5}, 1, boot_time() + 60))
         assert (await client.hello()).faults == ["r"]
     assert (await world.get())[0] == 200
 
 
-async def test_a_revert_that_overtakes_its_injection_wins(world: World, socket_path: Path) -> None:
+async def test_a_revert_that_overtakes_its_injection_wins(world: ProxyProcessDriver, socket_path: Path) -> None:
     assert revert(socket_path, "late") == {}
     with pytest.raises(FaultRefused, match="is over"):
-        await world.process.inject(FaultSpec("late", "http_error", "web", {}, 1, boot() + 60))
+        await world.process.inject(FaultSpec("late", "http_error", "web", {}, 1, boot_time() + 60))
 
 
-async def test_what_ends_amid_its_injection_does_not_come_with_the_next_process(world: World) -> None:
-    injection = asyncio.create_task(world.process.inject(FaultSpec("amid", "http_error", "web", {}, 1, boot() + 60)))
+async def test_what_ends_amid_its_injection_does_not_come_with_the_next_process(world: ProxyProcessDriver) -> None:
+    injection = asyncio.create_task(
+        world.process.inject(FaultSpec("amid", "http_error", "web", {}, 1, boot_time() + 60))
+    )
     await asyncio.sleep(0)  # it is asked for
     await world.process.revert("amid")
     await injection
     os.kill(world.process.pid, signal.SIGKILL)
     await until(lambda: not world.process.ready)
     await until(lambda: world.process.ready)
-    assert await world.process.active() == {}
+    assert await world.process.active_keys() == {}
 
 
-async def test_the_whole_table_can_be_replaced(world: World, socket_path: Path) -> None:
+async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket_path: Path) -> None:
     def spec(run: str, **fields: object) -> FaultSpec:
-        values = {"fault": "http_error", "proxy": "web", "parameters": {}, "seed": 1, "lease_end": boot() + 60}
+        values = {"fault": "http_error", "proxy": "web", "parameters": {}, "seed": 1, "lease_end": boot_time() + 60}
         return FaultSpec(run, **{**values, **fields})  # type: ignore[arg-type]
 
     async with connected(socket_path) as client:
@@ -191,7 +195,7 @@ async def test_the_whole_table_can_be_replaced(world: World, socket_path: Path) 
         assert await client.set_faults([kept]) == {}
         assert (await world.get())[0] == 503
         assert (await client.effects())["a"]["touched"] == 2, "what stays keeps its counters"
-        assert "lease ended" in (await client.set_faults([spec("d", lease_end=boot() - 1)]))["d"]
+        assert "lease ended" in (await client.set_faults([spec("d", lease_end=boot_time() - 1)]))["d"]
         assert (await client.hello()).faults == []
         assert await client.set_faults([spec("a")]) == {"a": "a is over; a fault does not begin twice"}
         await client.forget("a")

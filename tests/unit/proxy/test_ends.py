@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.proxy.process import ProxyProcess
+from raftchaos.proxy.process import ProxySupervisor
 from tests.support.proxy.process_driver import listener, request
 from tests.support.waiting import until
 
@@ -21,7 +21,7 @@ RESET = b"\1\0\0\0\0\0\0\0"  # struct linger: closing sends RST
 
 
 @contextlib.asynccontextmanager
-async def both_ends(process: ProxyProcess) -> AsyncIterator[tuple[socket.socket, socket.socket]]:
+async def both_ends(process: ProxySupervisor) -> AsyncIterator[tuple[socket.socket, socket.socket]]:
     """A client's socket, and that of the service behind a proxy, once they are connected."""
     loop = asyncio.get_running_loop()
     with listener() as sock, listener() as server, socket.socket() as client:
@@ -39,7 +39,7 @@ async def both_ends(process: ProxyProcess) -> AsyncIterator[tuple[socket.socket,
 
 
 @pytest.mark.parametrize("sent", [b"\0 a file", request("PUT", "/a", b"half of it")[:-5]])
-async def test_a_service_learns_that_its_client_broke_off(process: ProxyProcess, sent: bytes) -> None:
+async def test_a_service_learns_that_its_client_broke_off(process: ProxySupervisor, sent: bytes) -> None:
     """Else it would take half a file for a whole one."""
     loop = asyncio.get_running_loop()
     async with both_ends(process) as (client, service):
@@ -51,7 +51,7 @@ async def test_a_service_learns_that_its_client_broke_off(process: ProxyProcess,
             await loop.sock_recv(service, 1000)
 
 
-async def test_an_answer_arrives_though_the_service_took_only_the_head(process: ProxyProcess) -> None:
+async def test_an_answer_arrives_though_the_service_took_only_the_head(process: ProxySupervisor) -> None:
     """It breaks the connection as more comes: our next write fails before we have read the answer."""
     loop = asyncio.get_running_loop()
     head = request("PUT", "/a", Content_Length="1000000")

@@ -13,15 +13,15 @@ from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.toxic import Fault
-from tests.support.proxy.engine_driver import Driver, fault
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 GET = request("GET", "/")
 
 
-def always_503() -> Fault:
+def always_503() -> TrafficFault:
     return fault("http_error", statusCode=503, body="no")
 
 
@@ -53,7 +53,7 @@ responses = st.one_of(
 )
 
 
-def inert_faults() -> list[Fault]:
+def inert_faults() -> list[TrafficFault]:
     return [fault(kind, probability=0) for kind in PROXY_FAULTS]
 
 
@@ -68,7 +68,7 @@ def inert_faults() -> list[Fault]:
 @settings(max_examples=300, deadline=None)
 def test_without_an_active_fault_the_bytes_are_the_same(up, down, up_cuts, down_cuts, mode, order) -> None:
     """No fault, faults of probability 0, and faults that come and go without acting: every byte passes, in order."""
-    driver = Driver(inert_faults() if mode else [])
+    driver = EngineDriver(inert_faults() if mode else [])
     left = [pieces(up, up_cuts), pieces(down, down_cuts)]
     while left[0] or left[1]:
         direction = order.choice([d for d in (UPSTREAM, DOWNSTREAM) if left[d]])
@@ -79,7 +79,7 @@ def test_without_an_active_fault_the_bytes_are_the_same(up, down, up_cuts, down_
     driver.eof(DOWNSTREAM)
     assert driver.sent == [up, down]
     assert driver.over is Close
-    assert driver.budget.held == 0
+    assert driver.budget.queued_bytes == 0
 
 
 @given(st.lists(st.tuples(requests, responses), min_size=1, max_size=8), cuts, cuts, st.integers(0, 1 << 32))
@@ -87,7 +87,7 @@ def test_without_an_active_fault_the_bytes_are_the_same(up, down, up_cuts, down_
 def test_each_request_is_answered_once_and_in_order(exchanges, up_cuts, down_cuts, seed) -> None:
     """Pipelined requests, some answered by the fault: the service sees exactly the others, the client all in order."""
     plan = [draw(seed, 0, number) < 0.5 for number in range(len(exchanges))]
-    driver = Driver([fault("http_error", seed, statusCode=500, body="bad", probability=0.5)])
+    driver = EngineDriver([fault("http_error", seed, statusCode=500, body="bad", probability=0.5)])
     for data in pieces(b"".join(sent for sent, _ in exchanges), up_cuts):
         driver.client(data)
     passed = [one for one, hit in zip(exchanges, plan, strict=True) if not hit]
@@ -122,7 +122,7 @@ def injected(status: int, body: bytes, *, head: bool = False, connection: str = 
 def test_a_fault_that_comes_and_goes_leaves_the_connection_whole(up_cuts, when, pipelined) -> None:
     """On and off at any byte: every request gets exactly one answer, in order, and none is seen by halves."""
     sent = b"".join(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) for n in range(8))
-    driver = Driver()
+    driver = EngineDriver()
     on = False
     given_bytes = 0
     answered_by_service = 0
@@ -143,7 +143,7 @@ def test_a_fault_that_comes_and_goes_leaves_the_connection_whole(up_cuts, when, 
     assert driver.sent[UPSTREAM] == b"".join(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) for n in seen)
 
 
-def serve(driver: Driver, already: int) -> int:
+def serve(driver: EngineDriver, already: int) -> int:
     """The service answers the requests that it has whole, beyond those answered already."""
     whole = sum(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) in driver.sent[UPSTREAM] for n in range(8))
     for _ in range(whole - already):
@@ -154,7 +154,7 @@ def serve(driver: Driver, already: int) -> int:
 @given(st.binary(max_size=300), st.binary(max_size=300), cuts, cuts)
 @settings(max_examples=200, deadline=None)
 def test_garbage_under_all_faults_never_raises(up, down, up_cuts, down_cuts) -> None:
-    driver = Driver([always_503(), fault("latency", jitterMs=50), fault("reset_peer", afterMs=500)])
+    driver = EngineDriver([always_503(), fault("latency", jitterMs=50), fault("reset_peer", afterMs=500)])
     for data in pieces(up, up_cuts):
         driver.client(data)
         driver.advance(0.01)
@@ -162,12 +162,12 @@ def test_garbage_under_all_faults_never_raises(up, down, up_cuts, down_cuts) -> 
         driver.service(data)
     driver.advance(0.6)
     assert driver.over is Reset
-    assert driver.budget.held == 0
+    assert driver.budget.queued_bytes == 0
 
 
 def test_latency_keeps_order_and_throughput() -> None:
     slow = fault("latency", latencyMs=100, direction="upstream")
-    driver = Driver([slow])
+    driver = EngineDriver([slow])
     for number in range(20):
         driver.client(bytes([200 + number]))
         driver.advance(0.01)
@@ -183,7 +183,7 @@ def test_latency_keeps_order_and_throughput() -> None:
 
 
 def test_jitter_never_reorders_and_stays_in_its_range() -> None:
-    driver = Driver([fault("latency", latencyMs=50, jitterMs=50)])
+    driver = EngineDriver([fault("latency", latencyMs=50, jitterMs=50)])
     for number in range(100):
         driver.service(bytes([number]))
     driver.advance(0.2)
@@ -194,7 +194,7 @@ def test_jitter_never_reorders_and_stays_in_its_range() -> None:
 
 def test_a_whole_response_is_delayed_alike_and_counted_once() -> None:
     slow = fault("latency", latencyMs=100, jitterMs=80, direction="both")
-    driver = Driver([slow])
+    driver = EngineDriver([slow])
     driver.client(GET)
     driver.advance(1)
     for byte in OK:
@@ -207,7 +207,7 @@ def test_a_whole_response_is_delayed_alike_and_counted_once() -> None:
 
 def test_a_request_that_came_with_its_body_goes_on_with_it() -> None:
     post = request("POST", "/", b"body")
-    driver = Driver([fault("latency", latencyMs=100, direction="both")])
+    driver = EngineDriver([fault("latency", latencyMs=100, direction="both")])
     driver.client(post)
     driver.advance(1)
     driver.service(OK)
@@ -216,7 +216,7 @@ def test_a_request_that_came_with_its_body_goes_on_with_it() -> None:
 
 
 def test_what_is_held_is_released_when_the_fault_goes() -> None:
-    driver = Driver([fault("latency", latencyMs=60_000)])
+    driver = EngineDriver([fault("latency", latencyMs=60_000)])
     driver.client(GET)
     driver.service(OK)
     driver.eof(DOWNSTREAM)
@@ -227,9 +227,9 @@ def test_what_is_held_is_released_when_the_fault_goes() -> None:
 
 
 def test_reading_pauses_when_too_much_is_held() -> None:
-    driver = Driver([fault("latency", latencyMs=1000)])
-    driver.budget.held = limits.PROXY_DELAYED_TOTAL
-    driver.service(b"x" * limits.PROXY_BUFFER)
+    driver = EngineDriver([fault("latency", latencyMs=1000)])
+    driver.budget.queued_bytes = limits.MAX_TOTAL_DELAYED_BYTES
+    driver.service(b"x" * limits.PROXY_BUFFER_BYTES)
     assert not driver.paused[DOWNSTREAM]
     driver.service(b"x")
     assert driver.paused[DOWNSTREAM]
@@ -238,9 +238,9 @@ def test_reading_pauses_when_too_much_is_held() -> None:
 
 
 def test_a_reset_of_the_service_comes_after_its_data() -> None:
-    driver = Driver([fault("latency", latencyMs=100)])
+    driver = EngineDriver([fault("latency", latencyMs=100)])
     driver.service(b"\x00last words")
-    driver.run(driver.engine.failed(DOWNSTREAM, driver.now))
+    driver.execute(driver.engine.on_error(DOWNSTREAM, driver.now))
     driver.advance(0.05)
     assert driver.over is None
     driver.advance(0.1)
@@ -249,7 +249,7 @@ def test_a_reset_of_the_service_comes_after_its_data() -> None:
 
 
 def test_expect_continue_is_answered_so_that_the_body_can_be_swallowed() -> None:
-    driver = Driver([always_503()])
+    driver = EngineDriver([always_503()])
     post = request("POST", "/", b"12345", Expect="100-continue")
     driver.client(post[:-5])
     assert driver.sent[DOWNSTREAM] == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -262,19 +262,19 @@ def test_expect_continue_is_answered_so_that_the_body_can_be_swallowed() -> None
 
 @pytest.mark.parametrize("line", ["Connection: close", None])
 def test_a_connection_that_is_not_kept_alive_is_closed_after_the_answer(line) -> None:
-    driver = Driver([always_503()])
+    driver = EngineDriver([always_503()])
     driver.client(b"GET / HTTP/1.1\r\n" + line.encode() + b"\r\n\r\n" if line else b"GET / HTTP/1.0\r\n\r\n")
     assert driver.sent[DOWNSTREAM] == injected(503, b"no", connection="close")
     assert driver.shut[DOWNSTREAM]
     driver.client(b"more")
     assert driver.sent[UPSTREAM] == b""
-    driver.advance(limits.PROXY_LINGER)
+    driver.advance(limits.PROXY_LINGER_SECONDS)
     assert driver.over is Close
 
 
 def test_an_upgraded_connection_is_plain_bytes() -> None:
     for faults in ((), (always_503(),)):
-        driver = Driver()
+        driver = EngineDriver()
         driver.client(request("GET", "/", Connection="Upgrade", Upgrade="websocket"))
         driver.client(GET)
         assert driver.sent[UPSTREAM].endswith(GET), "the service may want it before it answers"
@@ -286,7 +286,7 @@ def test_an_upgraded_connection_is_plain_bytes() -> None:
 
 
 def test_a_refused_upgrade_stays_http() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(request("GET", "/", Connection="Upgrade, HTTP2-Settings", Upgrade="h2c") + GET)
     driver.set_faults(always_503())
     driver.service(OK)
@@ -304,7 +304,7 @@ def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
     }
     for first, kind in kinds.items():
         error = always_503()
-        driver = Driver([error])
+        driver = EngineDriver([error])
         driver.client(first)
         driver.service(b"answer")
         assert driver.sent == [first, b"answer"]
@@ -318,7 +318,7 @@ def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
 
 def test_a_service_that_speaks_first_is_not_http() -> None:
     error = always_503()
-    driver = Driver([error])
+    driver = EngineDriver([error])
     driver.service(b"220 mail\r\n")
     driver.client(b"GET")
     assert driver.sent == [b"GET", b"220 mail\r\n"]
@@ -326,8 +326,8 @@ def test_a_service_that_speaks_first_is_not_http() -> None:
 
 
 def test_unanswered_requests_are_bounded() -> None:
-    driver = Driver()
-    for _ in range(limits.PROXY_PIPELINE):
+    driver = EngineDriver()
+    for _ in range(limits.MAX_PIPELINED_REQUESTS):
         driver.client(GET)
     driver.client(GET)
     assert driver.paused[UPSTREAM]
@@ -339,7 +339,7 @@ def test_unanswered_requests_are_bounded() -> None:
 
 def test_reset_peer_waits_and_touches_open_connections() -> None:
     reset = fault("reset_peer", afterMs=200)
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(b"\x00")
     driver.set_faults(reset)
     driver.advance(0.1)
@@ -365,4 +365,4 @@ def test_reset_peer_waits_and_touches_open_connections() -> None:
 )
 def test_parameters_are_checked(kind, parameters) -> None:
     with pytest.raises(ValueError, match=r"Expected|Invalid"):
-        FAULTS[kind].read(parameters, 1)
+        FAULTS[kind].from_parameters(parameters, 1)

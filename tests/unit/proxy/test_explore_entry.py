@@ -13,13 +13,23 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos import limits
-from raftchaos.core.tickets import AtEndpoint, Deal, Hand, Result, Ticket
+from raftchaos.core.tickets import Assignment, EndpointAssignment, NonParticipantCounts, ResponseClass, TrialToken
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.exploring.choosing import Choosing
-from raftchaos.proxy.exploring.member import REWRITTEN, Member
+from raftchaos.proxy.exploring.choosing import ParticipantSelector
+from raftchaos.proxy.exploring.member import REWRITTEN, TrialHeaderCodec
 from raftchaos.proxy.heads import parse_request
-from tests.support.protocols.grpc_wire import Wire, is_whole
-from tests.support.proxy.exploration_driver import NOW, OK, SEED, connection, deal, exchange, explore, get, member
+from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo
+from tests.support.proxy.exploration_driver import (
+    NOW,
+    OK,
+    SEED,
+    assignment,
+    connection,
+    exchange,
+    explore,
+    get,
+    trial_token,
+)
 
 
 def response(body: bytes, status: int = 200) -> bytes:
@@ -49,17 +59,17 @@ def chunked(body: bytes) -> bytes:
 )
 def test_the_member_is_added_and_all_else_kept(header: str, lines: list[str], expected: list[str]) -> None:
     entry = explore("shop", header=header)
-    exchange(entry, deal([0, 3]), NOW)
+    exchange(entry, assignment([0, 3]), NOW)
     driver = connection(entry)
     driver.client(get(*lines))
-    assert driver.sent[UPSTREAM] == get(*(line.format(member(1, 0, 3, header=header)) for line in expected))
-    assert Member(header, SEED).read(parse_request(driver.sent[UPSTREAM])) == (1, b"0-3")
+    assert driver.sent[UPSTREAM] == get(*(line.format(trial_token(1, 0, 3, header=header)) for line in expected))
+    assert TrialHeaderCodec(header, SEED).read(parse_request(driver.sent[UPSTREAM])) == (1, b"0-3")
     assert entry.effect.report() == {"touched": 1, "participants": 1}
 
 
 def test_other_headers_get_what_services_pass_on() -> None:
-    assert re.fullmatch(r"[\w-]+", member(1, 0, 3, header="x-request-id"))
-    added = Member("tracestate", SEED).added(parse_request(get()), b"m")
+    assert re.fullmatch(r"[\w-]+", trial_token(1, 0, 3, header="x-request-id"))
+    added = TrialHeaderCodec("tracestate", SEED).add_token(parse_request(get()), b"m")
     assert re.search(rb"\ntraceparent: 00-[0-9a-f]{32}-[0-9a-f]{16}-00\r\n", bytes(added.fields))  # type: ignore[arg-type]
 
 
@@ -68,7 +78,7 @@ def spellings(draw: st.DrawFn) -> tuple[str, bytes]:
     """A valid member as somebody outside may disguise it."""
     header = draw(st.sampled_from(["baggage", "x-request-id"]))
     blank = st.sampled_from(["", " ", "\t", "+", "\r\n "])
-    text = member(5, 0, header=header).replace("=", draw(blank) + "=" + draw(blank))
+    text = trial_token(5, 0, header=header).replace("=", draw(blank) + "=" + draw(blank))
     text = draw(st.sampled_from(["", "a=b,", "a=b,\r\n ", "a=b%2C"])) + draw(blank) + text
     for _ in range(draw(st.integers(0, 2))):
         chance = draw(st.randoms(use_true_random=True))
@@ -91,11 +101,11 @@ def test_no_member_from_outside_is_obeyed_behind_the_entry(spelled: tuple[str, b
     for name, value in parse_request(passed).headers:
         for text in (value.decode(), unquote(value.decode())):
             if name.lower().replace(b"_", b"-") == header.encode():
-                assert Member(header, SEED).read(parse_request(get(f"{header}: {text}"))) is None
+                assert TrialHeaderCodec(header, SEED).read(parse_request(get(f"{header}: {text}"))) is None
 
 
 def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() -> None:
-    ours, reader = member(77, 1, 12), Member("baggage", SEED)
+    ours, reader = trial_token(77, 1, 12), TrialHeaderCodec("baggage", SEED)
 
     def read(value: str) -> tuple[int, bytes] | None:
         return reader.read(parse_request(get(f"baggage: {value}")))
@@ -105,8 +115,8 @@ def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() ->
         assert read(intact) == (77, b"1-12")
     for changed in (ours[:-1], ours[:20], ours.upper(), ours.replace(".77.", ".78."), "raftchaos=redacted"):
         assert read(changed) is REWRITTEN
-    assert read(member(2**63, 1)) is REWRITTEN  # no report could be read with such a number
-    assert read(member(77, 1, seed=8)) is None
+    assert read(trial_token(2**63, 1)) is REWRITTEN  # no report could be read with such a number
+    assert read(trial_token(77, 1, seed=8)) is None
     assert reader.read(parse_request(get(f"Referer: /?a,{ours}", target=f"/?a,{ours}"))) is None
 
 
@@ -114,29 +124,29 @@ def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() ->
 def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> None:
     chance = random.Random(seed)
     share = chance.choice([0.01, 0.05, 0.3])
-    choosing, came, took = Choosing(share, seed), Counter[str](), Counter[str]()
+    choosing, came, took = ParticipantSelector(share, seed), Counter[str](), Counter[str]()
     history = []
     for number in range(3000):
         if number % 100 == 0:
-            tickets = (Ticket(0, ()),) * chance.choice([0, 100, 100])
-            choosing.replace([Hand(name, chance.choice([0.1, 1.0]), tickets) for name in "abc"])
+            tickets = (TrialToken(0, ()),) * chance.choice([0, 100, 100])
+            choosing.replace([EndpointAssignment(name, chance.choice([0.1, 1.0]), tickets) for name in "abc"])
         name = chance.choices("abcd", [10, 3, 1, 3])[0]
         came[name] += 1
-        took[name] += choosing.ticket(name) is not None
+        took[name] += choosing.select(name) is not None
         history.append(took.total())
         assert took.total() <= share * came.total() + 1e-6
-        assert took[name] <= max(share, limits.EXPLORE_ENDPOINT_SHARE) * came[name] + 1e-6
+        assert took[name] <= max(share, limits.MAX_ENDPOINT_SHARE) * came[name] + 1e-6
     assert max(after - before for before, after in zip(history, history[100:], strict=False)) <= share * 100 + 6
     assert min(took[name] for name in "abc") > 0, "a busy endpoint takes all"
 
 
 def test_the_share_of_a_hand_is_reached_at_uneven_distances_whatever_the_faults() -> None:
     def chosen(faults: tuple[int, ...]) -> list[int]:
-        choosing, found = Choosing(0.05, 1), []
+        choosing, found = ParticipantSelector(0.05, 1), []
         for number in range(4000):
             if number % 7 == 0:
-                choosing.replace([Hand("a", 0.05, (Ticket(number, faults),) * 2)])
-            found += [number] * (choosing.ticket("a") is not None)
+                choosing.replace([EndpointAssignment("a", 0.05, (TrialToken(number, faults),) * 2)])
+            found += [number] * (choosing.select("a") is not None)
         return found
 
     assert 195 <= len(chosen(())) <= 200
@@ -146,7 +156,7 @@ def test_the_share_of_a_hand_is_reached_at_uneven_distances_whatever_the_faults(
 
 def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
     entry = explore("shop")
-    exchange(entry, deal([0], [], [0], [0], endpoint="GET /cart/{id}"), NOW)
+    exchange(entry, assignment([0], [], [0], [0], endpoint="GET /cart/{id}"), NOW)
     driver = connection(entry)
     probes = ("Raftchaos-Probe: 1", "User-Agent: kube-probe/1.31")
     for lines, target in [
@@ -158,85 +168,88 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
     ]:
         driver.client(get(*lines, target=target))
         driver.service(OK)
-    seen = exchange(entry, deal([0], endpoint="GET /cart/{id}", first=9), NOW)
-    assert ([one.ticket for one in seen.ended], seen.unused) == ([1, 2], (3, 4))
-    assert seen.endpoints == (AtEndpoint("GET /", 1, 0),)
-    driver.advance(limits.EXPLORE_TICKET_LIFE)
+    seen = exchange(entry, assignment([0], endpoint="GET /cart/{id}", first=9), NOW)
+    assert ([one.trial_number for one in seen.outcomes], seen.unused) == ([1, 2], (3, 4))
+    assert seen.endpoints == (NonParticipantCounts("GET /", 1, 0),)
+    driver.advance(limits.TRIAL_LIFETIME)
     driver.client(get(target="/cart/4"))
     driver.service(response(b"", 503))
     seen = exchange(entry, None, driver.now)
-    assert (seen.ended, seen.unused, seen.endpoints) == ((), (9,), (AtEndpoint("GET /cart/{id}", 1, 1),))
+    assert (seen.outcomes, seen.unused, seen.endpoints) == ((), (9,), (NonParticipantCounts("GET /cart/{id}", 1, 1),))
     assert driver.cell().proxies["p"].requests == 5, "all but the one with a fault"
 
 
 @pytest.mark.parametrize(
     ("said", "result"),
     [
-        (OK, Result.SERVED),
-        (response(b'{"error": "no such page"}', 404), Result.LOOKS_WRONG),
-        (response(b"", 429), Result.LOOKS_WRONG),
-        (response(b"Sold out", 409), Result.FAILED),
-        (response(b"", 302), Result.LOOKS_WRONG),
-        (redirect("/?Sold out"), Result.FAILED),
-        (b"HTTP/1.1 304 Not Modified\r\n\r\n", Result.SERVED),
-        (response(b"", 500), Result.FAILED),
-        (response(b"<p>Sold out, sorry</p>"), Result.FAILED),
-        (chunked(b"we are Sold out"), Result.FAILED),
-        (response(gzip.compress(b"we are Sold out" * 1000)), Result.FAILED),
-        (response(b" " * 5000 + b"Sold out"), Result.SERVED),
-        (response(b'{"id": 7, "error": "no stock"}'), Result.LOOKS_WRONG),
-        (chunked(b'{"data":null,"errors":[{"message":"x"}]}'), Result.LOOKS_WRONG),
-        (response(b'{"ok": false}'), Result.LOOKS_WRONG),
-        (response(b"Error: no stock"), Result.LOOKS_WRONG),
-        (response(b"<html><title>Service Unavailable</title>"), Result.LOOKS_WRONG),
-        (response(b'{"error": null, "errors": [ ], "ok": true}'), Result.SERVED),
-        (response(b'{"error": "", "jobs": [{"error": "disk full"}]}'), Result.SERVED),
-        (response(b"<title>Error handling in Python</title>"), Result.SERVED),
+        (OK, ResponseClass.SERVED),
+        (response(b'{"error": "no such page"}', 404), ResponseClass.LOOKS_WRONG),
+        (response(b"", 429), ResponseClass.LOOKS_WRONG),
+        (response(b"Sold out", 409), ResponseClass.FAILED),
+        (response(b"", 302), ResponseClass.LOOKS_WRONG),
+        (redirect("/?Sold out"), ResponseClass.FAILED),
+        (b"HTTP/1.1 304 Not Modified\r\n\r\n", ResponseClass.SERVED),
+        (response(b"", 500), ResponseClass.FAILED),
+        (response(b"<p>Sold out, sorry</p>"), ResponseClass.FAILED),
+        (chunked(b"we are Sold out"), ResponseClass.FAILED),
+        (response(gzip.compress(b"we are Sold out" * 1000)), ResponseClass.FAILED),
+        (response(b" " * 5000 + b"Sold out"), ResponseClass.SERVED),
+        (response(b'{"id": 7, "error": "no stock"}'), ResponseClass.LOOKS_WRONG),
+        (chunked(b'{"data":null,"errors":[{"message":"x"}]}'), ResponseClass.LOOKS_WRONG),
+        (response(b'{"ok": false}'), ResponseClass.LOOKS_WRONG),
+        (response(b"Error: no stock"), ResponseClass.LOOKS_WRONG),
+        (response(b"<html><title>Service Unavailable</title>"), ResponseClass.LOOKS_WRONG),
+        (response(b'{"error": null, "errors": [ ], "ok": true}'), ResponseClass.SERVED),
+        (response(b'{"error": "", "jobs": [{"error": "disk full"}]}'), ResponseClass.SERVED),
+        (response(b"<title>Error handling in Python</title>"), ResponseClass.SERVED),
     ],
 )
 @pytest.mark.parametrize("piece", [9, 10_000])
-def test_what_became_of_a_request(said: bytes, result: Result, piece: int) -> None:
+def test_what_became_of_a_request(said: bytes, result: ResponseClass, piece: int) -> None:
     entry = explore("shop", error_texts=("Sold out",), late_ms=500.0)
-    exchange(entry, deal([0], [0]), NOW)
+    exchange(entry, assignment([0], [0]), NOW)
     driver = connection(entry)
     for seconds in (0.25, 0.75):
         driver.client(get())
         driver.advance(seconds)
         for start in range(0, len(said), piece):
             driver.service(said[start : start + piece])
-    late = Result.FAILED if result is Result.FAILED else Result.LATE
-    assert [(one.result, one.took_ms) for one in exchange(entry, None, NOW).ended] == [(result, 250), (late, 750)]
+    late = ResponseClass.FAILED if result is ResponseClass.FAILED else ResponseClass.LATE
+    assert [(one.result, one.duration_ms) for one in exchange(entry, None, NOW).outcomes] == [
+        (result, 250),
+        (late, 750),
+    ]
     assert driver.sent[DOWNSTREAM] == said * 2
     assert not driver.cell().proxies
 
 
 def test_redirects_are_alike_if_only_identifiers_differ() -> None:
     entry = explore("shop")
-    exchange(entry, deal([], [], [], []), NOW)
+    exchange(entry, assignment([], [], [], []), NOW)
     driver = connection(entry)
     for to in ("/order/7?key=a", "/order/8?key=b", "/order/8?error=b", "/sorry"):
         driver.client(get())
         driver.service(redirect(to))
-    forms = [one.form for one in exchange(entry, None, NOW).ended]
+    forms = [one.fingerprint for one in exchange(entry, None, NOW).outcomes]
     assert [forms.index(form) for form in forms] == [0, 0, 2, 3]
 
 
 def test_the_entry_says_which_tickets_may_still_be_under_way() -> None:
     entry = explore("shop")
-    exchange(entry, deal([0], [0]), NOW)
+    exchange(entry, assignment([0], [0]), NOW)
     slow, quick = connection(entry), connection(entry)
     slow.client(get())
     quick.client(get())
     quick.service(OK)
-    assert exchange(entry, None, NOW).open_from == 1
+    assert exchange(entry, None, NOW).oldest_open_trial == 1
     slow.service(OK)
-    assert (exchange(entry, None, NOW).open_from or 0) > 2
+    assert (exchange(entry, None, NOW).oldest_open_trial or 0) > 2
 
 
 @pytest.mark.parametrize("who", [UPSTREAM, DOWNSTREAM])
 def test_a_request_has_failed_when_its_client_gives_up_or_the_service_breaks_off(who: int) -> None:
     entry = explore("shop")
-    exchange(entry, deal([0]), NOW)
+    exchange(entry, assignment([0]), NOW)
     driver = connection(entry)
     driver.client(get())
     driver.advance(0.5)
@@ -245,21 +258,23 @@ def test_a_request_has_failed_when_its_client_gives_up_or_the_service_breaks_off
     if who == UPSTREAM:
         driver.service(OK)
     driver.eof(1 - who)
-    assert [(one.result, one.took_ms) for one in exchange(entry, None, NOW).ended] == [(Result.FAILED, 500)]
+    assert [(one.result, one.duration_ms) for one in exchange(entry, None, NOW).outcomes] == [
+        (ResponseClass.FAILED, 500)
+    ]
 
 
 def test_a_request_that_hangs_is_reported_once_and_the_judge_does_not_see_it_wait() -> None:
     entry = explore("shop", late_ms=1000.0)
-    exchange(entry, deal([0]), NOW)
+    exchange(entry, assignment([0]), NOW)
     driver = connection(entry)
     driver.client(get())
-    driver.advance(limits.EXPLORE_PATIENCE)
-    assert not exchange(entry, Deal(), driver.now).ended
+    driver.advance(limits.TRIAL_GRACE_SECONDS)
+    assert not exchange(entry, Assignment(), driver.now).outcomes
     assert not driver.cell().proxies
     driver.advance(1.25)
-    assert [one.result for one in exchange(entry, None, driver.now).ended] == [Result.LATE]
+    assert [one.result for one in exchange(entry, None, driver.now).outcomes] == [ResponseClass.LATE]
     driver.service(OK)
-    assert not exchange(entry, None, driver.now).ended
+    assert not exchange(entry, None, driver.now).outcomes
 
 
 def test_a_report_is_bounded_however_many_endpoints_there_are() -> None:
@@ -274,20 +289,23 @@ def test_a_report_is_bounded_however_many_endpoints_there_are() -> None:
 
 def test_calls_of_grpc_take_part() -> None:
     entry = explore("shop")
-    exchange(entry, deal([0], endpoint="POST /shop.Cart/Add"), NOW)
-    wire = Wire(*entry.parts(NOW))
+    exchange(entry, assignment([0], endpoint="POST /shop.Cart/Add"), NOW)
+    wire = GrpcDriver(*entry.active_parts(NOW))
     for path in ("/shop.Cart/Add", "/shop.Cart/Add", "/grpc.health.v1.Health/Check"):
-        assert is_whole(wire.unary(path, baggage=f"a=b,{member(9, 0)}"), b"q")
-    assert [call.head["baggage"] for call in wire.got[1].values()] == [f"a=b,{member(1, 0)}", "a=b", "a=b"]
+        assert is_intact_echo(wire.unary(path, baggage=f"a=b,{trial_token(9, 0)}"), b"q")
+    assert [call.head["baggage"] for call in wire.got[1].values()] == [f"a=b,{trial_token(1, 0)}", "a=b", "a=b"]
     seen = exchange(entry, None, NOW)
-    assert [(one.ticket, one.result) for one in seen.ended] == [(1, Result.SERVED)]
-    assert seen.endpoints == (AtEndpoint("POST /shop.Cart/Add", 1, 0),)
+    assert [(one.trial_number, one.result) for one in seen.outcomes] == [(1, ResponseClass.SERVED)]
+    assert seen.endpoints == (NonParticipantCounts("POST /shop.Cart/Add", 1, 0),)
     assert wire.driver.cell().proxies["p"].requests == 2
 
 
 def test_the_hand_of_a_family_is_for_its_endpoints_that_have_none() -> None:
-    choosing = Choosing(1.0, SEED)
-    hands = [Hand("GET /p/{any}", 1.0, (Ticket(1, ()), Ticket(2, ()))), Hand("GET /p/all", 1.0, (Ticket(3, ()),))]
+    choosing = ParticipantSelector(1.0, SEED)
+    hands = [
+        EndpointAssignment("GET /p/{any}", 1.0, (TrialToken(1, ()), TrialToken(2, ()))),
+        EndpointAssignment("GET /p/all", 1.0, (TrialToken(3, ()),)),
+    ]
     choosing.replace(hands)
     names = "POST /p/hat", "GET /q/hat", "", "GET /p/all", "GET /p/all", "GET /p/hat", "GET /p/shoe"
-    assert [one and one.number for one in map(choosing.ticket, names)] == [None, None, None, 3, None, 1, 2]
+    assert [one and one.number for one in map(choosing.select, names)] == [None, None, None, 3, None, 1, 2]

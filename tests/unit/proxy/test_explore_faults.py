@@ -9,21 +9,21 @@ import pytest
 from h2.exceptions import StreamClosedError
 
 from raftchaos import limits
-from raftchaos.core.tickets import AtProxy, Deal, Injected
+from raftchaos.core.tickets import Assignment, InjectionCounts, ProxyObservation
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.proxy_faults import DONE_BY_PROXIES, INTERNAL_FAULTS, PROXY_FAULTS
-from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST, validate_candidate
+from raftchaos.model.proxy_faults import ALL_PROXY_FAULTS, INTERNAL_FAULTS, PROXY_FAULTS
+from raftchaos.model.proxy_faults.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES, validate_candidate
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults.explore import Explore
-from tests.support.protocols.grpc_wire import Wire, is_whole
-from tests.support.proxy.engine_driver import DATA, Driver
-from tests.support.proxy.exploration_driver import NOW, OK, candidate, connection, exchange, explore, get, member
+from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo
+from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver
+from tests.support.proxy.exploration_driver import NOW, OK, candidate, connection, exchange, explore, get, trial_token
 
 SET = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n"
 HARMFUL: dict[str, dict[str, Any]] = {"http_abort": {"afterBytes": 1}, "http_modify": {"statusCode": 500}}
 
 
-def ask(driver: Driver, *lines: str) -> bytes:
+def ask(driver: EngineDriver, *lines: str) -> bytes:
     """What the client gets at once for a request; the service answers all that it gets."""
     asked, got = map(len, driver.sent)
     driver.client(get(*lines))
@@ -33,36 +33,36 @@ def ask(driver: Driver, *lines: str) -> bytes:
 
 
 def test_the_type_is_in_no_catalogue_and_takes_no_fault_that_acts_before_a_connection() -> None:
-    assert {*DONE_BY_PROXIES} - {*FAULTS} == {*INTERNAL_FAULTS} == {"explore"}
-    assert {*PROXY_FAULTS} - {*IN_TURNS} >= {"connection_limit", "connection_refused", "tls_handshake"}
-    for type_ in IN_TURNS:
+    assert {*ALL_PROXY_FAULTS} - {*FAULTS} == {*INTERNAL_FAULTS} == {"explore"}
+    assert {*PROXY_FAULTS} - {*GLOBAL_FAULT_TYPES} >= {"connection_limit", "connection_refused", "tls_handshake"}
+    for type_ in GLOBAL_FAULT_TYPES:
         explore("stock", candidate(type_, everybody=True))
     assert "everybody" in validate_candidate("redis_error", {}, is_global=False).requirement
     with pytest.raises(ValueError, match="without match"):
         explore("stock", candidate("latency", match={"path": "/"}))
 
 
-@pytest.mark.parametrize("type_", PER_REQUEST)
+@pytest.mark.parametrize("type_", PER_REQUEST_TYPES)
 def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
     fault = explore("stock", candidate("http_error", "mail"), candidate(type_, **HARMFUL.get(type_, {})))
-    harmless = [member(1), member(2, 0), member(3, 1, seed=8), member(4, 1)[:-1], "a=b"]
-    driver, wire = connection(fault), Wire(*fault.parts(NOW))
+    harmless = [trial_token(1), trial_token(2, 0), trial_token(3, 1, seed=8), trial_token(4, 1)[:-1], "a=b"]
+    driver, wire = connection(fault), GrpcDriver(*fault.active_parts(NOW))
     for baggage in harmless:
         assert ask(driver, f"baggage: {baggage}") == OK
     assert not fault.effect.report()["touched"]
-    assert ask(driver, f"baggage: a=b,{member(5, 0, 1)}") != OK
+    assert ask(driver, f"baggage: a=b,{trial_token(5, 0, 1)}") != OK
     assert fault.effect.report()["touched"] == 1
     driver.advance(1)
     if type_ in ("latency", "http_error", "http_modify", "grpc"):
         assert ask(driver) == OK
     with contextlib.suppress(StreamClosedError):  # the service is told that the call was cut
-        wire.unary(baggage=member(5, 0, 1))
-    assert not is_whole(wire.got[0][1], b"q")
+        wire.unary(baggage=trial_token(5, 0, 1))
+    assert not is_intact_echo(wire.got[0][1], b"q")
     assert fault.effect.report()["touched"] == 2
     for baggage in harmless:
-        assert is_whole(wire.unary(baggage=baggage), b"q")
+        assert is_intact_echo(wire.unary(baggage=baggage), b"q")
     seen = exchange(fault, None, NOW)
-    assert (seen.proxies[0].tickets, seen.proxies[0].calls) == ((1, 2, 5, 5, 1, 2), 6)
+    assert (seen.proxies[0].trial_numbers, seen.proxies[0].grpc_calls) == ((1, 2, 5, 5, 1, 2), 6)
     assert [(one.fault, one.changed) for one in seen.injected] == [(1, 2)]
 
 
@@ -75,27 +75,27 @@ def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
 )
 def test_it_is_told_that_a_fault_has_left_a_request_as_it_was(idle: Any) -> None:
     fault = explore("stock", idle)
-    assert ask(connection(fault), f"baggage: {member(1, 0)}") == OK
-    assert exchange(fault, None, NOW).injected == (Injected(0, 0, 1),)
+    assert ask(connection(fault), f"baggage: {trial_token(1, 0)}") == OK
+    assert exchange(fault, None, NOW).injected == (InjectionCounts(0, 0, 1),)
 
 
 def test_what_is_counted() -> None:
     fault = explore("stock", look_only=True)
     driver, pool = connection(fault), connection(fault)
     pool.client(SET)
-    for baggage in (member(1, 0), member(1, 0), "raftchaos=gone", "a=b"):
+    for baggage in (trial_token(1, 0), trial_token(1, 0), "raftchaos=gone", "a=b"):
         assert ask(driver, f"baggage: {baggage}") == OK
-    assert exchange(fault, None, NOW).proxies == (AtProxy("stock", 4, 1, 1, (1, 1)),)
-    pool.engine.drop()
-    assert [exchange(fault, None, NOW).proxies[0].other for _ in range(2)] == [1, 0]
+    assert exchange(fault, None, NOW).proxies == (ProxyObservation("stock", 4, 1, 1, (1, 1)),)
+    pool.engine.on_abort()
+    assert [exchange(fault, None, NOW).proxies[0].other_protocols for _ in range(2)] == [1, 0]
 
 
 def test_a_delay_is_as_long_as_it_says_and_ends_with_the_run() -> None:
     driver = connection(explore("stock", candidate("latency", latencyMs=3000.0)))
-    ask(driver, f"baggage: {member(1, 0)}")
+    ask(driver, f"baggage: {trial_token(1, 0)}")
     driver.advance(5)
     assert driver.times[-1] == (NOW + 3, DOWNSTREAM, OK)
-    ask(driver, f"baggage: {member(2, 0)}")
+    ask(driver, f"baggage: {trial_token(2, 0)}")
     driver.set_faults()
     assert driver.sent[DOWNSTREAM] == OK * 2
 
@@ -103,19 +103,19 @@ def test_a_delay_is_as_long_as_it_says_and_ends_with_the_run() -> None:
 @pytest.mark.parametrize("pieces", [[OK], [OK[:-1], OK[-1:]]])
 def test_a_delayed_response_says_that_the_service_has_closed_meanwhile(pieces: list[bytes]) -> None:
     driver = connection(explore("stock", candidate("latency", latencyMs=3000.0)))
-    driver.client(get(f"baggage: {member(1, 0)}"))
+    driver.client(get(f"baggage: {trial_token(1, 0)}"))
     for piece in pieces:
         driver.service(piece)
     driver.advance(2)
     driver.eof(DOWNSTREAM)
     driver.advance(1)
     assert driver.sent[DOWNSTREAM] == OK.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
-    assert (driver.shut[DOWNSTREAM], driver.budget.held) == (True, 0)
+    assert (driver.shut[DOWNSTREAM], driver.budget.queued_bytes) == (True, 0)
 
 
 def test_a_reset_comes_before_the_service_sees_the_request() -> None:
     driver = connection(explore("stock", candidate("reset_peer", afterMs=200.0)))
-    ask(driver, f"baggage: {member(1, 0)}")
+    ask(driver, f"baggage: {trial_token(1, 0)}")
     driver.advance(0.19)
     assert driver.over is None
     driver.advance(0.02)
@@ -126,76 +126,81 @@ def test_a_reset_comes_before_the_service_sees_the_request() -> None:
 @pytest.mark.parametrize("hangs", [candidate("blackhole"), candidate("http_abort", ending="stall", afterBytes=0)])
 def test_the_connection_of_a_request_that_hangs_does_not_stay(hangs: Any, leaves: bool) -> None:
     driver = connection(explore("stock", hangs))
-    ask(driver, f"baggage: {member(1, 0)}")
-    driver.advance(limits.EXPLORE_HELD - 1)
+    ask(driver, f"baggage: {trial_token(1, 0)}")
+    driver.advance(limits.MAX_TRIAL_HANG_SECONDS - 1)
     assert driver.over is None
     driver.eof(UPSTREAM) if leaves else driver.advance(1)
-    assert (driver.over, driver.budget.held) == (Close, 0)
+    assert (driver.over, driver.budget.queued_bytes) == (Close, 0)
 
 
 @pytest.mark.parametrize(("status", "code"), [(503, "14"), (429, "8"), (504, "4"), (418, "2")])
 def test_an_error_of_http_is_the_matching_status_of_grpc(status: int, code: str) -> None:
-    wire = Wire(*explore("stock", candidate("http_error", statusCode=status)).parts(NOW))
-    assert wire.unary(baggage=member(1, 0)).head["grpc-status"] == code
+    wire = GrpcDriver(*explore("stock", candidate("http_error", statusCode=status)).active_parts(NOW))
+    assert wire.unary(baggage=trial_token(1, 0)).head["grpc-status"] == code
 
 
 def test_a_late_error_is_late_over_grpc_too_and_the_service_never_sees_its_call() -> None:
-    wire = Wire(*explore("stock", candidate("http_error", statusCode=503, delayMs=2000.0)).parts(NOW))
-    late = wire.unary(baggage=member(1, 0))
+    wire = GrpcDriver(*explore("stock", candidate("http_error", statusCode=503, delayMs=2000.0)).active_parts(NOW))
+    late = wire.unary(baggage=trial_token(1, 0))
     wire.driver.advance(1.9)
-    assert is_whole(wire.unary(), b"q")
+    assert is_intact_echo(wire.unary(), b"q")
     assert not late.head
     wire.driver.advance(0.2)
-    assert is_whole(wire.unary(), b"q")
-    assert (late.head["grpc-status"], len(wire.got[1]), wire.driver.budget.held) == ("14", 2, 0)
+    assert is_intact_echo(wire.unary(), b"q")
+    assert (late.head["grpc-status"], len(wire.got[1]), wire.driver.budget.queued_bytes) == ("14", 2, 0)
 
 
 def test_a_stranger_does_not_get_the_member() -> None:
     fault = explore("stock", candidate("latency"), upstream="https://api.example.com")
-    driver, wire = connection(fault), Wire(*fault.parts(NOW))
-    assert ask(driver, f"baggage: a=b,{member(1, 0)}") == b""
+    driver, wire = connection(fault), GrpcDriver(*fault.active_parts(NOW))
+    assert ask(driver, f"baggage: a=b,{trial_token(1, 0)}") == b""
     assert driver.sent[UPSTREAM] == get("baggage: a=b")
-    assert is_whole(wire.unary(baggage=member(2)), b"q")
+    assert is_intact_echo(wire.unary(baggage=trial_token(2)), b"q")
     assert "baggage" not in wire.got[1][1].head
 
 
 def test_the_entry_may_have_candidates_of_its_own() -> None:
     driver = connection(explore("shop", candidate("http_error", "shop")))
-    assert ask(driver, f"baggage: {member(1, 0)}") == OK
+    assert ask(driver, f"baggage: {trial_token(1, 0)}") == OK
 
 
-def turn(fault: Explore, place: int | None, *drivers: Driver) -> int | None:
-    had = exchange(fault, Deal(turn=place), NOW).turn
+def turn(fault: Explore, place: int | None, *drivers: EngineDriver) -> int | None:
+    had = exchange(fault, Assignment(global_fault=place), NOW).global_fault
     for driver in drivers:
-        driver.set_faults(*fault.parts(NOW))
+        driver.set_faults(*fault.active_parts(NOW))
     return had
 
 
 def test_in_a_turn_of_an_error_each_protocol_gets_its_own() -> None:
     fault = explore("stock", candidate("http_error", everybody=True))
-    web, redis, plain, wire = connection(fault), connection(fault), connection(fault), Wire(*fault.parts(NOW))
+    web, redis, plain, wire = (
+        connection(fault),
+        connection(fault),
+        connection(fault),
+        GrpcDriver(*fault.active_parts(NOW)),
+    )
     redis.client(SET)
-    assert ask(web, f"baggage: {member(1, 0)}") == OK, "no ticket names it"
+    assert ask(web, f"baggage: {trial_token(1, 0)}") == OK, "no ticket names it"
     turn(fault, 0, web, redis, plain, wire.driver)
-    plain.client(DATA)
+    plain.client(OPAQUE_DATA)
     assert ask(web).startswith(b"HTTP/1.1 503")
     assert wire.unary().head["grpc-status"] == "14"
     assert (redis.over, plain.over, plain.sent[UPSTREAM]) == (Reset, Reset, b"")
     assert turn(fault, None, web, wire.driver) == 0
     assert ask(web) == OK
-    assert is_whole(wire.unary(), b"q")
+    assert is_intact_echo(wire.unary(), b"q")
 
 
 def test_a_turn_lasts_as_long_as_deals_name_it() -> None:
     fault = explore("stock", candidate("redis_error", everybody=True), candidate("http_error"))
     redis = connection(fault)
     assert [turn(fault, place, redis) for place in (1, 7, 0)] == [None] * 3, "only those for everybody"
-    parts = fault.parts(NOW)
+    parts = fault.active_parts(NOW)
     assert turn(fault, 0, redis) == 0
-    assert fault.parts(NOW) == parts
+    assert fault.active_parts(NOW) == parts
     redis.client(SET)
     assert (redis.sent[UPSTREAM], redis.sent[DOWNSTREAM][:1]) == (b"", b"-")
-    assert exchange(fault, None, NOW).injected == (Injected(0, 1, 0),)
-    over = NOW + limits.EXPLORE_TICKET_LIFE
-    assert (fault.next_switch(NOW), fault.parts(over)) == (pytest.approx(over), parts[:1])
-    assert exchange(fault, Deal(turn=0), over).turn is None, "it was interrupted"
+    assert exchange(fault, None, NOW).injected == (InjectionCounts(0, 1, 0),)
+    over = NOW + limits.TRIAL_LIFETIME
+    assert (fault.next_switch_at(NOW), fault.active_parts(over)) == (pytest.approx(over), parts[:1])
+    assert exchange(fault, Assignment(global_fault=0), over).global_fault is None, "it was interrupted"

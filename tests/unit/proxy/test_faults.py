@@ -12,10 +12,10 @@ from raftchaos.core.proxied import FaultSpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.chance import draw
-from tests.support.proxy.process_driver import World, boot, read_response, request
+from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, read_response, request
 
 
-async def test_without_faults_everything_passes(world: World) -> None:
+async def test_without_faults_everything_passes(world: ProxyProcessDriver) -> None:
     assert await world.get("/a") == (200, b"GET /a 0")
     reader, writer = await world.connect("echo")
     writer.write(b"\x16\x03\x01hello")
@@ -30,48 +30,48 @@ async def test_without_faults_everything_passes(world: World) -> None:
 
 
 @pytest.mark.parametrize(("direction", "least"), [("downstream", 0.1), ("upstream", 0.1), ("both", 0.2)])
-async def test_latency_adds_what_it_says(world: World, direction: str, least: float) -> None:
+async def test_latency_adds_what_it_says(world: ProxyProcessDriver, direction: str, least: float) -> None:
     run = await world.inject("latency", latencyMs=100, direction=direction)
-    begin = boot()
+    begin = boot_time()
     assert (await world.get())[0] == 200
-    assert least <= boot() - begin < 3 * least
+    assert least <= boot_time() - begin < 3 * least
     effect = await world.process.revert(run)
     assert effect["touched"] == effect["requests"] == effect["connections"] == 1
     assert effect["delayedMs"] == round(least * 1000)
-    begin = boot()
+    begin = boot_time()
     await world.get()
-    assert boot() - begin < 0.1
+    assert boot_time() - begin < 0.1
 
 
 @pytest.mark.parametrize("proxy", ["web", "echo"])
-async def test_a_delay_on_a_kept_connection_ends_with_its_lease(world: World, proxy: str) -> None:
+async def test_a_delay_on_a_kept_connection_ends_with_its_lease(world: ProxyProcessDriver, proxy: str) -> None:
     """There a message waits beside the engine."""
     reader, writer = await world.connect(proxy)
     said = request("GET", "/") if proxy == "web" else b"\x00hello"
     writer.write(said)
     first = await reader.read(1000)
-    end = boot() + 0.5
+    end = boot_time() + 0.5
     run = await world.inject("latency", proxy, latencyMs=30_000, lease=0.5)
     writer.write(said)
     assert await asyncio.wait_for(reader.read(1000), 10) == first
-    assert boot() >= end
+    assert boot_time() >= end
     assert (await world.process.revert(run))["touched"] == 1
 
 
-async def test_latency_keeps_order_and_throughput(world: World) -> None:
+async def test_latency_keeps_order_and_throughput(world: ProxyProcessDriver) -> None:
     """Eight megabytes under 100 ms: one delay in all, not one a chunk, and not a byte out of place."""
     run = await world.inject("latency", "echo", latencyMs=100)
     data = random.Random(1).randbytes(8 * 1024 * 1024)
     reader, writer = await world.connect("echo")
-    begin = boot()
+    begin = boot_time()
     writer.write(data)
     writer.write_eof()
     assert await reader.read(-1) == data
-    assert 0.1 <= boot() - begin < 3
+    assert 0.1 <= boot_time() - begin < 3
     assert (await world.process.revert(run))["bytes"] == len(data)
 
 
-async def test_http_error_hits_the_share_that_its_seed_says(world: World) -> None:
+async def test_http_error_hits_the_share_that_its_seed_says(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error", statusCodes=[500, 503], probability=0.3, seed=11)
     reader, writer = await world.connect()
     statuses = []
@@ -85,7 +85,7 @@ async def test_http_error_hits_the_share_that_its_seed_says(world: World) -> Non
     assert await world.process.revert(run) == {"touched": sum(hit), "requests": sum(hit), "passed": 200 - sum(hit)}
 
 
-async def test_a_kept_alive_connection_stays_whole(world: World) -> None:
+async def test_a_kept_alive_connection_stays_whole(world: ProxyProcessDriver) -> None:
     """100 mixed requests, pipelined by five, on one connection on which faults come and go."""
     chance = random.Random(3)
     reader, writer = await world.connect()
@@ -116,7 +116,7 @@ async def test_a_kept_alive_connection_stays_whole(world: World) -> None:
     assert world.service.connections == 1
 
 
-async def test_a_connection_that_was_opened_before_takes_the_fault(world: World) -> None:
+async def test_a_connection_that_was_opened_before_takes_the_fault(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect()
     half = request("POST", "/", b"0123456789")
     writer.write(half[:-5])
@@ -130,7 +130,7 @@ async def test_a_connection_that_was_opened_before_takes_the_fault(world: World)
     assert (await read_response(reader))[0] == 200
 
 
-async def test_http_error_on_what_is_not_http_says_that_it_touched_nothing(world: World) -> None:
+async def test_http_error_on_what_is_not_http_says_that_it_touched_nothing(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error", "echo")
     reader, writer = await world.connect("echo")
     writer.write(b"\x16\x03\x01\x00\x05hello")
@@ -138,7 +138,7 @@ async def test_http_error_on_what_is_not_http_says_that_it_touched_nothing(world
     assert await world.process.revert(run) == {"touched": 0, "skipped_tls": 1}
 
 
-async def test_reset_peer(world: World) -> None:
+async def test_reset_peer(world: ProxyProcessDriver) -> None:
     reader, _ = await world.connect("echo")
     run = await world.inject("reset_peer", "echo")
     with pytest.raises(ConnectionResetError):
@@ -152,13 +152,13 @@ async def test_reset_peer(world: World) -> None:
     assert await reader.read(1) == b"x"
 
 
-async def connect_and_read(world: World) -> None:
+async def connect_and_read(world: ProxyProcessDriver) -> None:
     """The connecting may meet the reset already."""
     reader, _ = await world.connect("echo")
     await reader.read(1)
 
 
-async def test_reset_peer_waits_and_takes_its_share(world: World) -> None:
+async def test_reset_peer_waits_and_takes_its_share(world: ProxyProcessDriver) -> None:
     run = await world.inject("reset_peer", "echo", probability=0.5, afterMs=200, seed=5)
     outcomes = []
     for _ in range(12):
@@ -175,60 +175,60 @@ async def test_reset_peer_waits_and_takes_its_share(world: World) -> None:
         outcome.cancel()
 
 
-async def test_two_faults_compose_and_end_apart(world: World) -> None:
+async def test_two_faults_compose_and_end_apart(world: ProxyProcessDriver) -> None:
     slow = await world.inject("latency", latencyMs=150)
     error = await world.inject("http_error")
-    begin = boot()
+    begin = boot_time()
     assert (await world.get())[0] == 503
-    assert boot() - begin >= 0.15
+    assert boot_time() - begin >= 0.15
     await world.process.revert(slow)
-    begin = boot()
+    begin = boot_time()
     assert (await world.get())[0] == 503
-    assert boot() - begin < 0.15
+    assert boot_time() - begin < 0.15
     await world.process.revert(error)
     assert (await world.get())[0] == 200
 
 
-async def test_the_end_of_the_lease_ends_everything_without_a_word(world: World) -> None:
+async def test_the_end_of_the_lease_ends_everything_without_a_word(world: ProxyProcessDriver) -> None:
     """No message comes; a request that is held is let go, and a new one is not touched."""
     slow = await world.inject("latency", latencyMs=30_000, lease=0.5)
-    end = boot() + 0.5
+    end = boot_time() + 0.5
     error = await world.inject("http_error", "echo", lease=0.5)
     status, _ = await asyncio.wait_for(world.get(), 5)
     assert status == 200
-    assert end - 0.1 <= boot() < end + 1
-    begin = boot()
+    assert end - 0.1 <= boot_time() < end + 1
+    begin = boot_time()
     assert (await world.get())[0] == 200
-    assert boot() - begin < 5
+    assert boot_time() - begin < 5
     effects = await world.process.effects()
     assert effects[slow]["touched"] == 1
     assert effects[error]["touched"] == 0
 
 
-async def test_a_lease_that_has_ended_is_not_extended(world: World) -> None:
+async def test_a_lease_that_has_ended_is_not_extended(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error", lease=0.2)
-    await asyncio.sleep(await lease_end(world) - boot() + 0.05)
-    world.process.set_lease(boot() + 60)
+    await asyncio.sleep(await lease_end(world) - boot_time() + 0.05)
+    world.process.set_lease(boot_time() + 60)
     assert (await world.get())[0] == 200
     with pytest.raises(FaultRefused, match="is over"):
-        await world.process.inject(FaultSpec(run, "http_error", "web", {}, 7, boot() + 60))
+        await world.process.inject(FaultSpec(run, "http_error", "web", {}, 7, boot_time() + 60))
     with pytest.raises(FaultRefused, match="lease ended"):
         await world.inject("http_error", lease=-1)
     await world.inject("http_error")
     assert (await world.get())[0] == 503
 
 
-async def lease_end(world: World) -> float:
+async def lease_end(world: ProxyProcessDriver) -> float:
     client = world.process._client
     assert client is not None
     return (await client.hello()).lease_end
 
 
-async def test_a_renewed_lease_goes_on(world: World) -> None:
+async def test_a_renewed_lease_goes_on(world: ProxyProcessDriver) -> None:
     await world.inject("http_error", lease=0.3)
-    end = boot() + 1
-    while boot() < end:
-        world.process.set_lease(boot() + 0.3)
+    end = boot_time() + 1
+    while boot_time() < end:
+        world.process.set_lease(boot_time() + 0.3)
         assert (await world.get())[0] == 503
     while (await world.get())[0] == 503:
-        assert boot() < end + 1
+        assert boot_time() < end + 1

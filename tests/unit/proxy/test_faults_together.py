@@ -7,17 +7,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.delayline import BufferBudget
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.toxic import Fault
-from tests.support.proxy.engine_driver import DATA, Driver, dropping, fault
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, dropping_blackhole, fault
 
 
 def test_a_timeout_that_another_replaces_closes_nothing_and_loses_nothing() -> None:
     old, new = (fault("blackhole", afterwards="close") for _ in range(2))
-    driver = Driver([old])
+    driver = EngineDriver([old])
     driver.service(b"\x00held")
-    old.replaced()
+    old.on_replaced()
     driver.set_faults(old, new)
     driver.set_faults(new)
     assert (driver.over, driver.sent[DOWNSTREAM]) == (None, b"")
@@ -26,11 +26,11 @@ def test_a_timeout_that_another_replaces_closes_nothing_and_loses_nothing() -> N
 
 
 def test_limit_data_ends_after_what_another_fault_still_holds() -> None:
-    driver = Driver([fault("limit_data", limitBytes=10), fault("latency", latencyMs=100)])
-    driver.service(DATA)
+    driver = EngineDriver([fault("limit_data", limitBytes=10), fault("latency", latencyMs=100)])
+    driver.service(OPAQUE_DATA)
     assert driver.over is None
     driver.advance(0.2)
-    assert driver.sent[DOWNSTREAM] == DATA[:10]
+    assert driver.sent[DOWNSTREAM] == OPAQUE_DATA[:10]
     assert driver.over is Close
 
 
@@ -44,7 +44,7 @@ SLOW = {
 @pytest.mark.parametrize("slow", SLOW)
 @pytest.mark.parametrize("size", [10, 50])
 def test_limit_data_behind_a_delay_ends_the_connection(slow: str, size: int) -> None:
-    driver = Driver([fault(slow, **SLOW[slow]), fault("limit_data", limitBytes=10)])
+    driver = EngineDriver([fault(slow, **SLOW[slow]), fault("limit_data", limitBytes=10)])
     driver.service(b"\x00" * size)
     assert driver.over is None
     driver.advance(1)
@@ -59,32 +59,36 @@ FIRST_BYTE = {"since": "firstByte", "direction": "downstream", "afterMs": 500}
     [
         ([fault("limit_data", limitBytes=10), fault("slow_close", delayMs=600)], 0.6, Close),
         ([fault("slow_close", delayMs=600), fault("limit_data", limitBytes=10)], 0, Close),
-        ([dropping(closeAfterMs=500), fault("slow_close", delayMs=600)], 1.1, Close),
+        ([dropping_blackhole(closeAfterMs=500), fault("slow_close", delayMs=600)], 1.1, Close),
         ([fault("reset_peer", **FIRST_BYTE), fault("slow_close", delayMs=600)], 1.1, Reset),
-        ([fault("latency", latencyMs=400), dropping(closeAfterMs=500)], 0.9, Close),
-        ([fault("slow_close", delayMs=300), fault("slow_close", delayMs=300), dropping(closeAfterMs=1)], 0.001, Close),
+        ([fault("latency", latencyMs=400), dropping_blackhole(closeAfterMs=500)], 0.9, Close),
+        (
+            [fault("slow_close", delayMs=300), fault("slow_close", delayMs=300), dropping_blackhole(closeAfterMs=1)],
+            0.001,
+            Close,
+        ),
     ],
 )
 def test_each_fault_acts_on_the_end_that_the_one_before_passes_on(
-    order: list[Fault], seconds: float, how: type[Close | Reset]
+    order: list[TrafficFault], seconds: float, how: type[Close | Reset]
 ) -> None:
-    driver = Driver(order)
+    driver = EngineDriver(order)
     driver.service(b"\x00" * 50)
     if seconds:
         driver.advance(seconds - 0.0005)
         assert driver.over is None
         driver.advance(0.001)
     assert driver.over is how
-    assert driver.budget.held == 0
+    assert driver.budget.queued_bytes == 0
 
 
 def test_a_fault_with_new_values_keeps_its_place_and_its_count() -> None:
-    def limit(size: int) -> Fault:
-        return FAULTS["limit_data"].read({"limitBytes": size, "order": 1}, 1)
+    def limit(size: int) -> TrafficFault:
+        return FAULTS["limit_data"].from_parameters({"limitBytes": size, "order": 1}, 1)
 
     first, second = limit(100), limit(200)
-    slow = FAULTS["slow_close"].read({"delayMs": 600, "order": 2}, 1)
-    driver = Driver([first, slow])
+    slow = FAULTS["slow_close"].from_parameters({"delayMs": 600, "order": 2}, 1)
+    driver = EngineDriver([first, slow])
     driver.service(b"\x00" * 60)
     driver.set_faults(first, second, slow)
     driver.set_faults(second, slow)
@@ -96,13 +100,13 @@ def test_a_fault_with_new_values_keeps_its_place_and_its_count() -> None:
 
 def test_ends_that_are_held_add_up_and_go_on_when_a_fault_goes() -> None:
     first, second = (fault("slow_close", delayMs=300) for _ in range(2))
-    driver = Driver([first, second])
+    driver = EngineDriver([first, second])
     driver.eof(DOWNSTREAM)
     driver.advance(0.5)
     assert not driver.shut[DOWNSTREAM]
     driver.advance(0.101)
     assert driver.shut[DOWNSTREAM]
-    driver = Driver([first, second])
+    driver = EngineDriver([first, second])
     driver.eof(DOWNSTREAM)
     driver.set_faults(second)
     driver.advance(0.29)
@@ -117,20 +121,20 @@ def test_ends_that_are_held_add_up_and_go_on_when_a_fault_goes() -> None:
 def test_the_end_of_one_fault_leaves_what_others_hold(order: tuple[str, ...]) -> None:
     """Whatever comes first: without the slow one the dead one still holds, without that everything is there."""
     faults = {kind: fault(kind) for kind in order}
-    driver = Driver(list(faults.values()))
-    driver.service(DATA)
+    driver = EngineDriver(list(faults.values()))
+    driver.service(OPAQUE_DATA)
     driver.advance(0.05)
     for kind in order:
         if kind != "blackhole":
             del faults[kind]
             driver.set_faults(*faults.values())
             assert driver.sent[DOWNSTREAM] == b""
-            driver.service(DATA)
+            driver.service(OPAQUE_DATA)
             driver.advance(5)
             assert driver.sent[DOWNSTREAM] == b"", kind
     driver.set_faults()
-    assert driver.sent[DOWNSTREAM] == DATA * len(order)
-    assert driver.budget.held == 0
+    assert driver.sent[DOWNSTREAM] == OPAQUE_DATA * len(order)
+    assert driver.budget.queued_bytes == 0
 
 
 SHAPING = st.lists(
@@ -149,7 +153,7 @@ def test_faults_that_only_hold_lose_nothing(first, then, pieces, data) -> None:
     known = {kind: fault(kind, direction="both") for kind in ("latency", "bandwidth", "slicer", "slow_close")}
     known["blackhole"] = fault("blackhole", direction="both")
     known["limit_time"] = fault("limit_time", limitMs=600_000)
-    driver = Driver([known[kind] for kind in first])
+    driver = EngineDriver([known[kind] for kind in first])
     expected = [b"", b""]
     for down, piece in pieces:
         driver.data(DOWNSTREAM if down else UPSTREAM, b"\x00" + piece)
@@ -162,14 +166,14 @@ def test_faults_that_only_hold_lose_nothing(first, then, pieces, data) -> None:
     driver.set_faults()
     assert driver.sent == expected
     assert driver.over is Close
-    assert driver.budget.held == 0
+    assert driver.budget.queued_bytes == 0
 
 
 def test_the_budget_of_all_connections_is_given_back() -> None:
-    budget = Budget()
-    assert budget.held == 0
-    driver = Driver([fault("blackhole")])
-    driver.service(DATA)
-    assert driver.budget.held == len(DATA)
-    driver.run(driver.engine.failed(UPSTREAM, driver.now))
-    assert driver.budget.held == 0
+    budget = BufferBudget()
+    assert budget.queued_bytes == 0
+    driver = EngineDriver([fault("blackhole")])
+    driver.service(OPAQUE_DATA)
+    assert driver.budget.queued_bytes == len(OPAQUE_DATA)
+    driver.execute(driver.engine.on_error(UPSTREAM, driver.now))
+    assert driver.budget.queued_bytes == 0

@@ -12,17 +12,17 @@ from h2.connection import H2Connection
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.core.measures.cells import Cell
+from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
-from raftchaos.proxy.delayline import DelayLine
-from tests.support.protocols.grpc_wire import Call, Wire, is_whole, message
-from tests.support.proxy.engine_driver import Driver, fault
+from raftchaos.proxy.delayline import DelayQueue
+from tests.support.protocols.grpc_wire import GrpcDriver, ReceivedCall, is_intact_echo, message
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 
 def test_a_status_in_place_of_the_service() -> None:
-    wire = Wire()
+    wire = GrpcDriver()
     for _ in range(5):
-        assert is_whole(wire.unary(), b"q")
+        assert is_intact_echo(wire.unary(), b"q")
     wire.driver.set_faults(
         error := fault("grpc", status="NOT_FOUND", message="50% é", match={"path": "*/Add"}, nameFault=True)
     )
@@ -31,16 +31,16 @@ def test_a_status_in_place_of_the_service() -> None:
         assert got.head["grpc-status"] == "5"
         assert got.head["grpc-message"] == "50%25 %C3%A9"
         assert got.head["raftchaos-fault"] == "grpc"
-        assert is_whole(wire.unary("/shop.Cart/Get", b"other", secret="s" * 50), b"other")
+        assert is_intact_echo(wire.unary("/shop.Cart/Get", b"other", secret="s" * 50), b"other")
     assert error.effect.report() == {"touched": 3, "calls": 3, "unmatched": 3}
     wire.driver.set_faults()
     for n in range(5):
-        assert is_whole(wire.unary(secret=f"s{n}"), b"q")
+        assert is_intact_echo(wire.unary(secret=f"s{n}"), b"q")
     assert len(wire.got[1]) == 13, "the service has not seen the others"
 
 
 def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
-    wire = Wire(fault("grpc", match={"path": "/up/*"}))
+    wire = GrpcDriver(fault("grpc", match={"path": "/up/*"}))
     for _ in range(40):  # more than the window of the connection, which must be given back
         stream = wire.begin("/up/Load")
         assert wire.got[0][stream].head["grpc-status"] == "14"
@@ -53,12 +53,12 @@ def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
         wire.client.send_data(stream, b"x" * 10_000, pad_length=9)
         wire.pump()
     assert wire.client.outbound_flow_control_window == 65_535
-    assert is_whole(wire.unary(data=b"z" * 100_000), b"z" * 100_000)
+    assert is_intact_echo(wire.unary(data=b"z" * 100_000), b"z" * 100_000)
 
 
 @pytest.mark.parametrize(("direction", "status"), [("downstream", "ABORTED"), ("downstream", None), ("upstream", 4)])
 def test_a_stream_is_cut_after_so_many_messages(direction: str, status: str | int | None) -> None:
-    wire = Wire()
+    wire = GrpcDriver()
     stream = wire.begin("/chat/Both")
     wire.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
     wire.say(wire.service, stream, b"before" * 10)
@@ -81,49 +81,49 @@ def test_a_stream_is_cut_after_so_many_messages(direction: str, status: str | in
     assert cut.effect.report() == {"touched": 1, "calls": 1}
     wire.driver.set_faults()
     for _ in range(3):
-        assert is_whole(wire.unary(), b"q")
+        assert is_intact_echo(wire.unary(), b"q")
     assert source.outbound_flow_control_window == 65_535
 
 
 def test_messages_are_delayed_without_holding_up_other_calls() -> None:
     slow = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"}, nameFault=True)
-    wire = Wire()
+    wire = GrpcDriver()
     wire.unary()
     wire.driver.set_faults(slow)
     late = wire.unary("/slow/One", x_y="1")
     assert not late.data
-    assert is_whole(wire.unary(), b"q")
+    assert is_intact_echo(wire.unary(), b"q")
     wire.driver.advance(0.49)
     wire.pump()
     assert not late.data
     wire.driver.advance(0.02)
     wire.pump()
-    assert is_whole(late, b"q")
+    assert is_intact_echo(late, b"q")
     assert late.ended
     assert late.head["raftchaos-fault"] == "grpc"
     assert slow.effect.report() == {"touched": 1, "messages": 1, "delayedMs": 500, "unmatched": 1}
     last = wire.unary("/slow/Two")
     wire.driver.set_faults()
     wire.pump()
-    assert is_whole(last, b"q"), "what it held goes at once"
-    assert wire.driver.budget.held == 0
+    assert is_intact_echo(last, b"q"), "what it held goes at once"
+    assert wire.driver.budget.queued_bytes == 0
 
 
 def test_what_one_call_brings_costs_no_look_at_all_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    wire = Wire(fault("grpc", action="delay", delayMs=500, direction="both"))
+    wire = GrpcDriver(fault("grpc", action="delay", delayMs=500, direction="both"))
     streams = []
     for _ in range(80):
         streams.append(wire.begin())
         wire.client.send_data(streams[-1], message(b"q"), end_stream=True)
         wire.pump()
     looks: list[float] = []
-    due = DelayLine.due
+    due = DelayQueue.pop_due
 
-    def counted(line: DelayLine, now: float) -> list[Any]:
+    def counted(line: DelayQueue, now: float) -> list[Any]:
         looks.append(now)
         return due(line, now)
 
-    monkeypatch.setattr(DelayLine, "due", counted)
+    monkeypatch.setattr(DelayQueue, "pop_due", counted)
     wire.client.ping(b"anything")
     wire.pump()
     assert not looks
@@ -131,11 +131,11 @@ def test_what_one_call_brings_costs_no_look_at_all_that_wait(monkeypatch: pytest
     wire.pump()
     assert len(looks) < 4 * len(streams)
     assert all(wire.got[1][stream].messages == [b"q"] for stream in streams)
-    assert wire.driver.budget.held == 0
+    assert wire.driver.budget.queued_bytes == 0
 
 
 def test_what_waits_for_a_call_that_is_given_up_is_given_back() -> None:
-    wire = Wire(fault("grpc", action="delay", delayMs=5000, jitterMs=100))
+    wire = GrpcDriver(fault("grpc", action="delay", delayMs=5000, jitterMs=100))
     for _ in range(20):
         stream = wire.begin()
         wire.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
@@ -144,25 +144,25 @@ def test_what_waits_for_a_call_that_is_given_up_is_given_back() -> None:
         wire.pump()
         assert wire.got[1][stream].reset == 0
     assert wire.service.outbound_flow_control_window == 65_535
-    assert wire.driver.budget.held == 0
+    assert wire.driver.budget.queued_bytes == 0
 
 
 def test_the_service_may_close_while_a_response_waits() -> None:
-    wire = Wire(fault("grpc", action="delay", delayMs=300))
+    wire = GrpcDriver(fault("grpc", action="delay", delayMs=300))
     late = wire.unary()
     wire.driver.eof(DOWNSTREAM)
     assert not wire.driver.shut[DOWNSTREAM]
     wire.driver.advance(0.4)
     wire.deliver()
-    assert is_whole(late, b"q")
+    assert is_intact_echo(late, b"q")
     assert wire.driver.shut[DOWNSTREAM]
 
 
 def test_a_client_that_wants_no_table_and_padding() -> None:
-    wire = Wire(fault("grpc", match={"path": "/x/*"}), table=0)
+    wire = GrpcDriver(fault("grpc", match={"path": "/x/*"}), table=0)
     assert wire.unary("/x/y").head["grpc-status"] == "14"
     for _ in range(3):
-        assert is_whole(wire.unary(), b"q")
+        assert is_intact_echo(wire.unary(), b"q")
     cut = fault("grpc", action="abort", afterMessages=50, direction="both")
     wire.driver.set_faults(cut)
     for _ in range(30):
@@ -175,7 +175,7 @@ def test_a_client_that_wants_no_table_and_padding() -> None:
 
 def test_what_is_no_grpc_is_not_touched() -> None:
     error = fault("grpc")
-    wire = Wire(error)
+    wire = GrpcDriver(error)
     stream = wire.client.get_next_available_stream_id()
     wire.client.send_headers(
         stream, [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")], end_stream=True
@@ -185,7 +185,7 @@ def test_what_is_no_grpc_is_not_touched() -> None:
     assert error.effect.report() == {"touched": 0, "unmatched": 1}
     for first, kind in ((b"\x16\x03\x01", "skipped_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
         other = fault("grpc")
-        driver = Driver([other])
+        driver = EngineDriver([other])
         driver.client(first)
         assert other.effect.report() == {"touched": 0, kind: 1}
     http = fault("http_error")
@@ -194,7 +194,7 @@ def test_what_is_no_grpc_is_not_touched() -> None:
 
 
 def test_the_service_may_speak_first() -> None:
-    error, driver = fault("grpc"), Driver()
+    error, driver = fault("grpc"), EngineDriver()
     service = H2Connection(H2Configuration(client_side=False))
     service.initiate_connection()
     hello = service.data_to_send()
@@ -214,7 +214,7 @@ def test_the_service_may_speak_first() -> None:
 @pytest.mark.parametrize("touched", [False, True])
 def test_what_breaks_the_rules_is_relayed_as_it_is(touched: bool) -> None:
     error = fault("grpc", match={"path": "/x/*"})
-    wire = Wire(error)
+    wire = GrpcDriver(error)
     wire.unary("/x/y" if touched else "/y")
     before = [len(sent) for sent in wire.driver.sent]
     bad = b"\0\0\1\1\4\0\0\0\x63\xff" + b"rest"  # an index that the table does not have
@@ -230,17 +230,17 @@ def test_what_breaks_the_rules_is_relayed_as_it_is(touched: bool) -> None:
 
 
 def test_more_streams_than_are_followed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.limits.HTTP2_STREAMS", 10)
-    wire = Wire(fault("grpc", match={"path": "/x/*"}))
+    monkeypatch.setattr("raftchaos.limits.MAX_HTTP2_STREAMS", 10)
+    wire = GrpcDriver(fault("grpc", match={"path": "/x/*"}))
     wire.unary("/x/y")
     streams = [wire.begin() for _ in range(12)]
-    assert [wire.got[0].get(stream, Call()).reset for stream in streams] == [None] * 10 + [7] * 2
+    assert [wire.got[0].get(stream, ReceivedCall()).reset for stream in streams] == [None] * 10 + [7] * 2
     wire.respond(streams[0])
-    plain = Wire()
+    plain = GrpcDriver()
     streams = [plain.begin() for _ in range(12)]
     for stream in streams:
         plain.respond(stream, b"a")
-        assert is_whole(plain.got[0][stream], b"a")
+        assert is_intact_echo(plain.got[0][stream], b"a")
 
 
 PLACES = st.lists(st.integers(0, 60_000), max_size=12)
@@ -259,18 +259,18 @@ KINDS: list[dict[str, Any]] = [
 def test_a_fault_that_comes_and_goes_leaves_a_whole_connection(places, kind, seed, sizes) -> None:
     chance = random.Random(seed)
     touches = fault("grpc", seed, probability=0.5, **kind)
-    wire = Wire(places=places)
+    wire = GrpcDriver(places=places)
     for size in sizes:
         wire.driver.set_faults(*([touches] if chance.random() < 0.6 else []))
         stream = wire.begin(some=f"thing{size % 3}")
-        if wire.got[0].get(stream, Call()).ended:
+        if wire.got[0].get(stream, ReceivedCall()).ended:
             continue
         size = min(size, 15_000)
         wire.say(wire.client, stream, b"c" * size)
         if chance.random() < 0.5:
             wire.driver.set_faults()
             wire.pump()
-        if wire.got[0].setdefault(stream, Call()).reset is not None or wire.got[0][stream].ended:
+        if wire.got[0].setdefault(stream, ReceivedCall()).reset is not None or wire.got[0][stream].ended:
             continue
         wire.client.end_stream(stream)
         wire.pump()
@@ -289,17 +289,17 @@ def test_a_fault_that_comes_and_goes_leaves_a_whole_connection(places, kind, see
             assert wire.got[0][stream].messages == [b"s" * size]
     wire.driver.set_faults()
     wire.pump()
-    assert is_whole(wire.unary(data=b"end"), b"end")
+    assert is_intact_echo(wire.unary(data=b"end"), b"end")
     assert wire.client.outbound_flow_control_window == wire.service.outbound_flow_control_window == 65_535
-    assert wire.driver.budget.held == 0
+    assert wire.driver.budget.queued_bytes == 0
 
 
-def counted(wire: Wire) -> Cell:
-    return Cell.decode(wire.driver.folding.close(1_700_000_000, {}).encode())
+def counted(wire: GrpcDriver) -> TrafficBucket:
+    return TrafficBucket.decode(wire.driver.folding.close_second(1_700_000_000, {}).encode())
 
 
 def test_calls_stand_in_the_cell_with_their_status_and_latency() -> None:
-    wire = Wire()
+    wire = GrpcDriver()
     for status, seconds in (("0", 0.1), ("0", 0.1), ("14", 0.4), ("5", 0.1)):
         stream = wire.begin()
         wire.say(wire.client, stream, b"question", last=True)
@@ -317,7 +317,7 @@ def test_calls_stand_in_the_cell_with_their_status_and_latency() -> None:
 
 def test_what_faults_do_to_calls_stands_in_the_cell() -> None:
     delay = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"})
-    wire = Wire(delay, fault("grpc", status="UNAVAILABLE", match={"path": "/bad/*"}))
+    wire = GrpcDriver(delay, fault("grpc", status="UNAVAILABLE", match={"path": "/bad/*"}))
     bad, slow = wire.begin("/bad/Get"), wire.begin("/slow/Get")
     wire.say(wire.client, slow, b"question", last=True)
     wire.respond(slow, b"answer")
@@ -332,7 +332,7 @@ def test_what_faults_do_to_calls_stands_in_the_cell() -> None:
 
 
 def test_a_call_that_its_client_gives_up_failed_unless_its_answer_had_begun() -> None:
-    wire = Wire()
+    wire = GrpcDriver()
     waiting, watching, lost = wire.begin("/a/Wait"), wire.begin("/a/Watch"), wire.begin("/a/Lost")
     wire.service.send_headers(watching, [(":status", "200"), ("content-type", "application/grpc")])
     wire.pump()
@@ -340,7 +340,7 @@ def test_a_call_that_its_client_gives_up_failed_unless_its_answer_had_begun() ->
         wire.client.reset_stream(stream, error_code=8)
     wire.pump()
     assert counted(wire).counts["endpoint"] == {"POST /a/Wait": (1, 1)}
-    wire.driver.engine.drop()
+    wire.driver.engine.on_abort()
     assert lost in wire.got[1]
     cell = counted(wire)
     assert cell.counts["endpoint"] == {"POST /a/Lost": (1, 1)}

@@ -11,16 +11,16 @@ from pathlib import Path
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.proxy.guard import reaper_runs
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.process_driver import World, boot
+from raftchaos.proxy.guard import is_reaper_running
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time
 
 
 async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) -> None:
     started, lock = tmp_path / "started", tmp_path / "reaper.lock"
     stand_in = "import sys, pathlib; pathlib.Path(sys.argv[1]).write_text(sys.argv[3])"
     command = json.dumps([sys.executable, "-c", stand_in, str(started)])
-    process = ProxyProcess(
+    process = ProxySupervisor(
         tmp_path / "proxy.sock",
         SystemClock(),
         log_path=tmp_path / "log",
@@ -28,17 +28,17 @@ async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) ->
     )
     fd = os.open(lock, os.O_RDWR | os.O_CREAT)
     await process.start()
-    async with World.open(process) as world:
-        await asyncio.sleep(2 * limits.REAPER_LOOK)
+    async with ProxyProcessDriver.open(process) as world:
+        await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
         assert not os.path.exists(started), "no fault is on"  # noqa: ASYNC240
         fcntl.flock(fd, fcntl.LOCK_EX)
         run = await world.inject("http_error")
-        await asyncio.sleep(2 * limits.REAPER_LOOK)
+        await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
         assert not os.path.exists(started), "a reaper stands"  # noqa: ASYNC240
         os.close(fd)
-        end = boot() + 10
+        end = boot_time() + 10
         while not os.path.exists(started):  # noqa: ASYNC240
-            assert boot() < end
+            assert boot_time() < end
             await asyncio.sleep(0.05)
         await world.process.revert(run)
     await process.stop()
@@ -46,9 +46,9 @@ async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) ->
 
 def test_whether_a_reaper_stands(tmp_path: Path) -> None:
     lock = tmp_path / "lock"
-    assert not reaper_runs(lock)
+    assert not is_reaper_running(lock)
     with lock.open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        assert reaper_runs(lock)
-    assert not reaper_runs(lock)
-    assert reaper_runs(tmp_path / "gone" / "lock")
+        assert is_reaper_running(lock)
+    assert not is_reaper_running(lock)
+    assert is_reaper_running(tmp_path / "gone" / "lock")

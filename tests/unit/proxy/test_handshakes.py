@@ -21,9 +21,9 @@ from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.identity.stand_in import stand_in
+from raftchaos.identity.stand_in import ensure_host_certificates
 from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.pinned import Pinned
+from raftchaos.proxy.pinned import PinningDetector
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate
@@ -64,11 +64,11 @@ class World:
 
     def inject(self, fault: str = "tls_handshake", **parameters: object) -> None:
         end = SystemClock().boot() + 60
-        self.plane.take_lease(end)
+        self.plane.extend_lease(end)
         self.plane.inject(FaultSpec("a#0@pay", fault, "pay", parameters, 1, end))
 
     def effect(self) -> dict[str, int]:
-        return self.plane.table.effect("a#0@pay")
+        return self.plane.fault_table.effect("a#0@pay")
 
     async def says(self, *command: str) -> str:
         """What a client that was started so says, without line breaks."""
@@ -95,7 +95,7 @@ async def world(folder: Path) -> AsyncIterator[World]:
     context.set_alpn_protocols(["http/1.1"])
     server = await asyncio.start_server(HostEchoService().answer, "127.0.0.1", 0, ssl=context)
     upstream = f"https://localhost:{server.sockets[0].getsockname()[1]}"
-    own, trusted = stand_in(folder / "certificates", "localhost")
+    own, trusted = ensure_host_certificates(folder / "certificates", "localhost")
     (folder / "trusted.pem").write_text(trusted)
     plane, sock = DataPlane(SystemClock()), listen_on("127.0.0.1:0")
     port = sock.getsockname()[1]
@@ -226,11 +226,11 @@ def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path:
 
 
 def test_refusals_are_forgotten_in_time_but_not_under_a_fault_and_when_there_are_many() -> None:
-    pinned, caller = Pinned(), ("127.0.0.1", 0)
-    pinned.refused(caller, 0)
-    late = limits.PROXY_PINNED
+    pinned, caller = PinningDetector(), ("127.0.0.1", 0)
+    pinned.record_rejection(caller, 0)
+    late = limits.TLS_PASSTHROUGH_SECONDS
     asked = [(late - 1, False), (late, True), (late, False), (late, True)]
-    assert [pinned.passes(caller, *when) for when in asked] == [True, True, False, False]
-    for shape in range(limits.PROXY_CALLERS + 1):
-        pinned.refused(("127.0.0.1", shape), 0)
-    assert [pinned.passes(("127.0.0.1", shape), 0, False) for shape in (0, 1)] == [False, True]
+    assert [pinned.should_pass_through(caller, *when) for when in asked] == [True, True, False, False]
+    for shape in range(limits.MAX_TLS_CLIENT_KINDS + 1):
+        pinned.record_rejection(("127.0.0.1", shape), 0)
+    assert [pinned.should_pass_through(("127.0.0.1", shape), 0, False) for shape in (0, 1)] == [False, True]

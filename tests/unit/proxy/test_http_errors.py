@@ -7,13 +7,13 @@ import itertools
 import pytest
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, read, response
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response
+from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 
-def statuses(driver: Driver, number: int, sent: bytes = GET) -> list[int]:
-    return [read(exchange(driver, sent))[0] for _ in range(number)]
+def statuses(driver: EngineDriver, number: int, sent: bytes = GET) -> list[int]:
+    return [parse_response(exchange(driver, sent))[0] for _ in range(number)]
 
 
 # ---- patterns of errors
@@ -21,15 +21,15 @@ def statuses(driver: Driver, number: int, sent: bytes = GET) -> list[int]:
 
 def test_sequential_fails_the_first_requests_of_each_client() -> None:
     error = fault("http_error", pattern="sequential", errorsInRow=2)
-    assert statuses(Driver([error]), 4) == [503, 503, 200, 200]
-    assert statuses(Driver([error]), 2) == [200, 200], "the same client on another connection"
-    assert statuses(Driver([error], address="192.0.2.2"), 3) == [503, 503, 200]
+    assert statuses(EngineDriver([error]), 4) == [503, 503, 200, 200]
+    assert statuses(EngineDriver([error]), 2) == [200, 200], "the same client on another connection"
+    assert statuses(EngineDriver([error], address="192.0.2.2"), 3) == [503, 503, 200]
     assert error.effect.report() == {"touched": 4, "requests": 4, "passed": 5}
 
 
 def test_sequential_by_header_and_again_and_again() -> None:
     error = fault("http_error", pattern="sequential", errorsInRow=1, passesInRow=2, per="header:X-User")
-    driver = Driver([error])
+    driver = EngineDriver([error])
     ann, bob = request("GET", "/", X_User="ann"), request("GET", "/", X_User="bob")
     assert statuses(driver, 5, ann) == [503, 200, 200, 503, 200]
     assert statuses(driver, 2, bob) == [503, 200]
@@ -37,7 +37,7 @@ def test_sequential_by_header_and_again_and_again() -> None:
 
 def test_burst_gives_errors_in_rows() -> None:
     error = fault("http_error", seed=3, pattern="burst", errorsInRow=5, probability=0.05)
-    found = [status != 200 for status in statuses(Driver([error]), 1000)]
+    found = [status != 200 for status in statuses(EngineDriver([error]), 1000)]
     rows = [len(list(group)) for hit, group in itertools.groupby(found) if hit]
     assert all(row % 5 == 0 for row in rows[:-1])
     assert 20 < len(rows) < 60
@@ -45,7 +45,7 @@ def test_burst_gives_errors_in_rows() -> None:
 
 def test_an_error_has_the_type_that_its_parameters_say() -> None:
     """As an API answers its errors: clients parse them."""
-    driver = Driver([fault("http_error", body={"code": "down", "until": None})])
+    driver = EngineDriver([fault("http_error", body={"code": "down", "until": None})])
     driver.client(GET)
     assert b"\r\nContent-Type: application/json\r\n" in driver.sent[DOWNSTREAM]
     assert b'\r\n\r\n{"code": "down", "until": null}' in driver.sent[DOWNSTREAM]
@@ -56,17 +56,17 @@ def test_an_error_has_the_type_that_its_parameters_say() -> None:
 
 def test_an_error_may_come_late() -> None:
     held = fault("http_error", statusCode=504, delayMs=5000)
-    driver = Driver([held])
+    driver = EngineDriver([held])
     driver.client(GET)
     driver.advance(4.9)
     assert driver.sent == [b"", b""]
     driver.advance(0.2)
-    assert read(driver.sent[DOWNSTREAM])[::3] == (504, b"")
+    assert parse_response(driver.sent[DOWNSTREAM])[::3] == (504, b"")
     assert held.effect.report() == {"touched": 1, "requests": 1}
 
 
 def test_requests_behind_one_that_is_held_wait_for_it() -> None:
-    driver = Driver([fault("http_error", statusCode=504, delayMs=5000, match={"path": "/held"})])
+    driver = EngineDriver([fault("http_error", statusCode=504, delayMs=5000, match={"path": "/held"})])
     driver.client(request("GET", "/held") + GET + request("GET", "/held") + GET[:10])
     assert driver.paused[UPSTREAM]
     driver.client(GET[10:])
@@ -81,32 +81,32 @@ def test_requests_behind_one_that_is_held_wait_for_it() -> None:
     driver.eof(DOWNSTREAM)
     rest, found = driver.sent[DOWNSTREAM], []
     while rest:
-        status, _, _, rest = read(rest)
+        status, _, _, rest = parse_response(rest)
         found.append(status)
     assert found == [504, 200, 504, 200]
     assert driver.over is Close
 
 
 def test_a_late_error_comes_at_once_when_the_fault_ends() -> None:
-    driver = Driver([fault("http_error", statusCode=504, delayMs=600_000)])
+    driver = EngineDriver([fault("http_error", statusCode=504, delayMs=600_000)])
     driver.client(GET)
     driver.set_faults()
-    assert read(driver.sent[DOWNSTREAM])[0] == 504
-    assert read(exchange(driver))[0] == 504 or read(driver.sent[DOWNSTREAM])[3]
+    assert parse_response(driver.sent[DOWNSTREAM])[0] == 504
+    assert parse_response(exchange(driver))[0] == 504 or parse_response(driver.sent[DOWNSTREAM])[3]
 
 
 @pytest.mark.parametrize("broken", [False, True])
 def test_a_late_error_comes_although_the_service_has_hung_up(broken: bool) -> None:
     """Services close connections on which nothing comes; the client still gets its 504."""
-    driver = Driver([fault("http_error", statusCode=504, delayMs=5000)])
+    driver = EngineDriver([fault("http_error", statusCode=504, delayMs=5000)])
     driver.client(GET)
     if broken:
-        driver.run(driver.engine.failed(DOWNSTREAM, driver.now))
+        driver.execute(driver.engine.on_error(DOWNSTREAM, driver.now))
     else:
         driver.eof(DOWNSTREAM)
     assert driver.over is None
     driver.advance(5.1)
-    assert read(driver.sent[DOWNSTREAM])[0] == 504
+    assert parse_response(driver.sent[DOWNSTREAM])[0] == 504
     if broken:
         assert driver.over is Reset
     else:
@@ -115,19 +115,19 @@ def test_a_late_error_comes_although_the_service_has_hung_up(broken: bool) -> No
 
 def test_rate_limit_is_a_token_bucket() -> None:
     limit = fault("rate_limit", requestsPerSecond=2, burst=3)
-    driver = Driver([limit])
+    driver = EngineDriver([limit])
     assert statuses(driver, 5) == [200, 200, 200, 429, 429]
-    assert read(exchange(driver))[1]["retry-after"] == "1"
+    assert parse_response(exchange(driver))[1]["retry-after"] == "1"
     driver.advance(0.5)
     assert statuses(driver, 2) == [200, 429]
     driver.advance(100)
     assert statuses(driver, 4) == [200, 200, 200, 429]
-    assert statuses(Driver([limit], now=driver.now, address="192.0.2.9"), 1) == [200]
+    assert statuses(EngineDriver([limit], now=driver.now, address="192.0.2.9"), 1) == [200]
     assert limit.effect.report() == {"touched": 5, "requests": 5, "passed": 8}
 
 
 def test_rate_limit_per_route() -> None:
-    driver = Driver([fault("rate_limit", requestsPerSecond=1, per="route")])
+    driver = EngineDriver([fault("rate_limit", requestsPerSecond=1, per="route")])
     assert statuses(driver, 2, request("GET", "/a?x=1")) == [200, 429]
     assert statuses(driver, 2, request("GET", "/b")) == [200, 429]
     assert statuses(driver, 1, request("GET", "/a?x=2")) == [429]
@@ -138,11 +138,11 @@ def test_rate_limit_per_route() -> None:
 
 def test_the_status_of_a_response_is_changed() -> None:
     error = fault("http_modify", match={"status": "2xx"}, statusCode=500, body="no", nameFault=True)
-    driver = Driver([error])
-    status, headers, body, rest = read(exchange(driver, reply=chunked(BODY)))
+    driver = EngineDriver([error])
+    status, headers, body, rest = parse_response(exchange(driver, reply=chunked(BODY)))
     assert (status, body, rest) == (500, b"no", b"")
     assert headers["raftchaos-fault"] == "http_modify"
-    assert read(exchange(driver, reply=response(b"gone", status="404 Not Found")))[::2] == (404, b"gone")
+    assert parse_response(exchange(driver, reply=response(b"gone", status="404 Not Found")))[::2] == (404, b"gone")
     assert driver.sent[UPSTREAM] == GET + GET, "the service has seen both"
     assert error.effect.report() == {"touched": 1, "responses": 1, "unmatched": 1}
 
@@ -151,9 +151,9 @@ def test_the_status_of_a_response_is_changed() -> None:
 @pytest.mark.parametrize("reply", ["204 No Content", "200 OK\r\nContent-Length: 0"])
 def test_a_response_without_a_body_may_become_an_error(method: str, reply: str) -> None:
     error = fault("http_modify", match={"status": "2xx"}, statusCode=500, body="no")
-    driver, bare = Driver([error]), f"HTTP/1.1 {reply}\r\n\r\n".encode()
+    driver, bare = EngineDriver([error]), f"HTTP/1.1 {reply}\r\n\r\n".encode()
     for _ in range(2):
-        status, headers, body, rest = read(exchange(driver, request(method, "/a"), bare), method)
+        status, headers, body, rest = parse_response(exchange(driver, request(method, "/a"), bare), method)
         assert (status, rest) == (500, b"")
         assert body == (b"" if method == "HEAD" else b"no")
         assert method == "HEAD" or headers["content-length"] == "2"
@@ -162,23 +162,23 @@ def test_a_response_without_a_body_may_become_an_error(method: str, reply: str) 
 
 def test_latency_of_a_route() -> None:
     slow = fault("latency", latencyMs=100, match={"path": "/slow/*"}, nameFault=True)
-    driver = Driver([slow])
+    driver = EngineDriver([slow])
     fast = exchange(driver, request("GET", "/fast"))
-    assert read(fast)[2] == BODY
-    assert "raftchaos-fault" not in read(fast)[1]
+    assert parse_response(fast)[2] == BODY
+    assert "raftchaos-fault" not in parse_response(fast)[1]
     assert exchange(driver, request("GET", "/slow/a")) == b""
     assert exchange(driver, request("GET", "/fast")) == b"", "nothing overtakes"
     driver.advance(0.11)
-    _, headers, body, rest = read(driver.sent[DOWNSTREAM][len(fast) :])
+    _, headers, body, rest = parse_response(driver.sent[DOWNSTREAM][len(fast) :])
     assert (headers["raftchaos-fault"], body) == ("latency", BODY)
-    assert read(rest)[2] == BODY
+    assert parse_response(rest)[2] == BODY
     done = {"touched": 1, "requests": 1, "delayedMs": 100, "bytes": len(response()) + 26}
     assert slow.effect.report() == {**done, "unmatched": 2}
 
 
 def test_latency_of_errors_only() -> None:
     slow = fault("latency", latencyMs=100, match={"status": [500, "4xx"]})
-    driver = Driver([slow])
+    driver = EngineDriver([slow])
     assert exchange(driver)
     assert exchange(driver, reply=response(status="418 Teapot")) == b""
     driver.advance(0.2)

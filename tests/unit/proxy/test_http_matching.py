@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.proxy.commands import Reset
-from raftchaos.proxy.toxic import Fault
-from tests.support.protocols.grpc_wire import Wire
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.protocols.http_wire import GET, exchange
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 
-def touched(kind: Fault, sent: bytes, address: str = "192.0.2.1") -> bool:
+def touched(kind: TrafficFault, sent: bytes, address: str = "192.0.2.1") -> bool:
     before = kind.effect.report()["touched"]
-    exchange(Driver([kind], address=address), sent)
+    exchange(EngineDriver([kind], address=address), sent)
     return kind.effect.report()["touched"] > before
 
 
@@ -74,7 +74,7 @@ def test_a_sample_is_the_same_wherever_the_seed_is() -> None:
 def test_a_trace_is_in_the_sample_at_every_hop_or_at_none() -> None:
     sample = {"percent": 30, "by": "trace"}
     error, slow = fault("http_error", 1, sample=sample), fault("latency", 2, sample=sample)
-    wire = Wire(fault("grpc", 3, sample=sample))
+    wire = GrpcDriver(fault("grpc", 3, sample=sample))
 
     def hops(trace: int) -> set[bool]:
         first, second, third = (f"00-{trace:032x}-{span:016x}-0{span % 2}" for span in (1, 2, 3))
@@ -108,7 +108,7 @@ def test_only_a_valid_trace_is_in_a_sample(header: str, valid: bool) -> None:
 def test_a_sample_of_clients_and_of_connections() -> None:
     reset = fault("reset_peer", sample={"percent": 50})
     addresses = [f"192.0.2.{number}" for number in range(100)]
-    first, again = ([Driver([reset], address=one).over is Reset for one in addresses] for _ in range(2))
+    first, again = ([EngineDriver([reset], address=one).over is Reset for one in addresses] for _ in range(2))
     assert first == again
     assert 30 < sum(first) < 70
     assert reset.effect.report() == {
@@ -117,4 +117,4 @@ def test_a_sample_of_clients_and_of_connections() -> None:
         "control": 200 - 2 * sum(first),
     }
     each = fault("reset_peer", sample={"percent": 50, "by": "connection"})
-    assert 30 < sum(Driver([each]).over is Reset for _ in range(100)) < 70
+    assert 30 < sum(EngineDriver([each]).over is Reset for _ in range(100)) < 70

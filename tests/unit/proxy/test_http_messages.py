@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from tests.support.protocols.http_wire import BODY, GET, chunked, cuts, exchange, read, response
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response, split_at
+from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 # ---- messages that are changed
@@ -21,9 +21,9 @@ def test_headers_are_set_and_removed() -> None:
     change = fault(
         "http_modify", setHeaders={"X-New": "1", "Server": "other"}, removeHeaders=["Cache-Control"], nameFault=True
     )
-    driver = Driver([change])
+    driver = EngineDriver([change])
     reply = response(BODY, "Server: nginx", "Cache-Control: max-age=1", "cache-control: private", "Via: a")
-    status, headers, body, rest = read(exchange(driver, reply=reply))
+    status, headers, body, rest = parse_response(exchange(driver, reply=reply))
     assert (status, body, rest) == (200, BODY, b"")
     assert headers == {
         "via": "a",
@@ -37,13 +37,13 @@ def test_headers_are_set_and_removed() -> None:
 
 def test_headers_that_are_so_already_are_not_touched() -> None:
     change = fault("http_modify", setHeaders={"Server": "nginx"}, removeHeaders=["Cookie"])
-    exchange(Driver([change]), reply=response(BODY, "Server: nginx"))
+    exchange(EngineDriver([change]), reply=response(BODY, "Server: nginx"))
     assert change.effect.report() == {"touched": 0, "passed": 1}
 
 
 def test_requests_are_changed() -> None:
     change = {"setHeaders": {"Authorization": "none"}, "removeHeaders": "Cookie", "body": "another", "keepBytes": 5}
-    driver = Driver([fault("http_modify", direction="upstream", **change)])
+    driver = EngineDriver([fault("http_modify", direction="upstream", **change)])
     driver.client(request("POST", "/a", b"body", Cookie="a=b", Authorization="secret"))
     assert driver.sent[UPSTREAM] == (
         b"POST /a HTTP/1.1\r\nHost: test\r\nAuthorization: none\r\nContent-Length: 5\r\n\r\nanoth"
@@ -52,26 +52,26 @@ def test_requests_are_changed() -> None:
 
 def test_a_body_is_replaced() -> None:
     other = fault("http_modify", body="{}", setHeaders={"Content-Type": "application/json"})
-    driver = Driver([other])
+    driver = EngineDriver([other])
     for reply in (response(BODY, "Content-Encoding: gzip", "Content-Type: text/html"), chunked(BODY)):
-        status, headers, body, rest = read(exchange(driver, reply=reply))
+        status, headers, body, rest = parse_response(exchange(driver, reply=reply))
         assert (status, body, rest) == (200, b"{}", b"")
         assert headers["content-type"] == "application/json"
         assert "content-encoding" not in headers
     assert other.effect.report() == {"touched": 2, "responses": 2}
-    assert read(driver.sent[DOWNSTREAM])[2] == b"{}"
+    assert parse_response(driver.sent[DOWNSTREAM])[2] == b"{}"
 
 
 @pytest.mark.parametrize("reply", [response(), chunked(BODY), response(BODY, "Content-Type: text/html")])
 @pytest.mark.parametrize("more", [{}, {"setHeaders": {"Content-Type": "text/html"}}])
 def test_a_body_that_is_the_same_is_not_replaced(reply: bytes, more: dict[str, object]) -> None:
     same = fault("http_modify", body=BODY.decode(), **more)
-    assert read(exchange(Driver([same]), reply=reply))[2] == BODY
+    assert parse_response(exchange(EngineDriver([same]), reply=reply))[2] == BODY
     changed = bool(more) and b"text/html" not in reply
     assert same.effect.report() == ({"touched": 1, "responses": 1} if changed else {"touched": 0, "passed": 1})
     for body in BODY[:-1], BODY + b"x":
         longer = fault("http_modify", body=body.decode())
-        assert read(exchange(Driver([longer]), reply=reply))[2] == body
+        assert parse_response(exchange(EngineDriver([longer]), reply=reply))[2] == body
         assert longer.effect.report() == {"touched": 1, "responses": 1}
 
 
@@ -80,29 +80,29 @@ SAID_TWICE = response().replace(b"Content-Length: %d" % len(BODY), b"Content-Len
 
 @pytest.mark.parametrize("reply", [response(), chunked(BODY), SAID_TWICE])
 def test_a_response_looks_complete_but_is_short(reply: bytes) -> None:
-    driver = Driver([fault("http_modify", keepBytes=17)])
+    driver = EngineDriver([fault("http_modify", keepBytes=17)])
     for _ in range(3):
-        assert read(exchange(driver, reply=reply))[2:] == (BODY[:17], b"")
+        assert parse_response(exchange(driver, reply=reply))[2:] == (BODY[:17], b"")
     assert driver.over is None
     short = fault("http_modify", keepBytes=1000)
-    assert read(exchange(Driver([short]), reply=response()))[2] == BODY
+    assert parse_response(exchange(EngineDriver([short]), reply=response()))[2] == BODY
     assert short.effect.report() == {"touched": 0, "passed": 1}
 
 
 @pytest.mark.parametrize(("ending", "how"), [("reset", Reset), ("close", Close)])
 def test_a_response_breaks_off(ending: str, how: type) -> None:
     broken = fault("http_abort", afterBytes=50, ending=ending)
-    driver = Driver([broken])
+    driver = EngineDriver([broken])
     got = exchange(driver)
     assert got == response()[: -len(BODY) + 50]
     assert driver.over is how
     assert broken.effect.report() == {"touched": 1, "responses": 1}
-    chunks = Driver([fault("http_abort", afterBytes=50, ending=ending)])
+    chunks = EngineDriver([fault("http_abort", afterBytes=50, ending=ending)])
     exchange(chunks, reply=chunked(BODY))
     assert chunks.over is how
     assert not chunks.sent[DOWNSTREAM].endswith(b"0\r\n\r\n")
     whole = fault("http_abort", afterBytes=len(BODY), ending=ending)
-    assert exchange(Driver([whole])) == response()
+    assert exchange(EngineDriver([whole])) == response()
     assert whole.effect.report() == {"touched": 0, "passed": 1}
 
 
@@ -110,10 +110,10 @@ EVENTS = [b"data: %d\n\n" % number for number in range(9)]
 STREAM = chunked(b"".join(EVENTS)).replace(b"\r\n\r\n", b"\r\nContent-Type: text/event-stream\r\n\r\n", 1)
 
 
-def stream(driver: Driver, places: Sequence[int] = ()) -> bytes:
+def stream(driver: EngineDriver, places: Sequence[int] = ()) -> bytes:
     """The events that the client gets of a stream that comes in these pieces."""
     driver.client(GET)
-    for piece in cuts(STREAM, places):
+    for piece in split_at(STREAM, places):
         if driver.over is None:
             driver.service(piece)
     body = driver.sent[DOWNSTREAM].partition(b"\r\n\r\n")[2]
@@ -124,7 +124,7 @@ def stream(driver: Driver, places: Sequence[int] = ()) -> bytes:
 @given(places=st.lists(st.integers(0, len(STREAM)), max_size=9))
 def test_a_stream_ends_after_some_events(ending: str, how: type | None, places: list[int]) -> None:
     part = fault("http_abort", afterEvents=3, afterBytes=4, ending=ending)
-    driver = Driver([part])
+    driver = EngineDriver([part])
     got = stream(driver, places)
     assert got.startswith(b"".join(EVENTS[:3]))
     assert not got.startswith(b"".join(EVENTS[:4]))
@@ -140,12 +140,12 @@ def test_a_stream_ends_after_some_events(ending: str, how: type | None, places: 
 @pytest.mark.parametrize("size", [1, 50, 1000])
 def test_each_event_of_a_stream_is_late(size: int) -> None:
     slow = fault("latency", latencyMs=100, everyEvent=True)
-    driver = Driver([slow])
+    driver = EngineDriver([slow])
     head = STREAM.partition(b"\r\n\r\n")[0] + b"\r\n\r\n"
     chunks = [b"%x\r\n%s\r\n" % (len(event), event) for event in [*EVENTS, b""]]  # as servers write them
     reply = head + b"".join(chunks)
     driver.client(GET)
-    for piece in cuts(reply, range(size, len(reply), size)):
+    for piece in split_at(reply, range(size, len(reply), size)):
         driver.service(piece)
     for count in range(len(chunks)):
         assert driver.sent[DOWNSTREAM] == head + b"".join(chunks[:count])
@@ -156,21 +156,21 @@ def test_each_event_of_a_stream_is_late(size: int) -> None:
 
 def test_what_is_no_stream_of_events_passes() -> None:
     other = fault("http_abort", afterEvents=1)
-    assert exchange(Driver([other]), reply=response(b"a\n\nb\n\n")) == response(b"a\n\nb\n\n")
+    assert exchange(EngineDriver([other]), reply=response(b"a\n\nb\n\n")) == response(b"a\n\nb\n\n")
     assert other.effect.report() == {"touched": 0, "unmatched": 1}
 
 
 def test_an_error_has_headers() -> None:
     busy = fault("http_error", statusCode=429, headers={"Retry-After": "7"})
-    status, headers, _, _ = read(exchange(Driver([busy])))
+    status, headers, _, _ = parse_response(exchange(EngineDriver([busy])))
     assert (status, headers["retry-after"]) == (429, "7")
 
 
 @pytest.mark.parametrize("reply", [response(), chunked(BODY)])
 def test_a_body_is_damaged_but_still_http(reply: bytes) -> None:
     damage = fault("http_modify", corruptRate=0.1)
-    driver = Driver([damage])
-    _, _, body, rest = read(exchange(driver, reply=reply))
+    driver = EngineDriver([damage])
+    _, _, body, rest = parse_response(exchange(driver, reply=reply))
     wrong = sum(a != b for a, b in zip(body, BODY, strict=True))
     assert rest == b""
     assert body[0] != BODY[0], "at least one byte"
@@ -179,7 +179,7 @@ def test_a_body_is_damaged_but_still_http(reply: bytes) -> None:
 
 
 def test_a_request_is_damaged() -> None:
-    driver = Driver([fault("http_modify", corruptRate=0, direction="upstream")])
+    driver = EngineDriver([fault("http_modify", corruptRate=0, direction="upstream")])
     sent = request("POST", "/", b"hello", chunked=True)
     driver.client(sent)
     got = driver.sent[UPSTREAM]
@@ -189,18 +189,18 @@ def test_a_request_is_damaged() -> None:
 def test_what_an_ended_fault_has_begun_is_brought_to_its_end() -> None:
     """The head has told the client another length: the body must keep to it."""
     other = fault("http_modify", body="new")
-    driver = Driver([other])
+    driver = EngineDriver([other])
     driver.client(GET)
     reply = response()
     driver.service(reply[:-100])
     driver.set_faults()
     driver.service(reply[-100:])
-    assert read(driver.sent[DOWNSTREAM])[2:] == (b"new", b"")
-    assert read(exchange(driver))[2] == BODY
+    assert parse_response(driver.sent[DOWNSTREAM])[2:] == (b"new", b"")
+    assert parse_response(exchange(driver))[2] == BODY
 
 
 def test_an_abort_that_ends_before_its_byte_aborts_nothing() -> None:
-    driver = Driver([fault("http_abort", afterBytes=250)])
+    driver = EngineDriver([fault("http_abort", afterBytes=250)])
     driver.client(GET)
     reply = response()
     driver.service(reply[:-100])
@@ -214,7 +214,7 @@ def test_two_faults_change_one_message() -> None:
     replace, mark = fault("http_modify", body="x" * 90), fault("http_modify", setHeaders={"A": "b"})
     short = fault("http_modify", keepBytes=40)
     for order in itertools.permutations([replace, mark, short]):
-        _, headers, body, rest = read(exchange(Driver(list(order))))
+        _, headers, body, rest = parse_response(exchange(EngineDriver(list(order))))
         assert headers["a"] == "b"
         assert set(body) == {ord("x")}
         assert (len(body), rest) == (int(headers["content-length"]), b"")
@@ -247,8 +247,8 @@ PLACES = st.lists(st.integers(0, 3_000), max_size=12)
 @given(st.lists(st.sampled_from(DEEDS), max_size=3), MESSAGES, PLACES, PLACES, st.integers(0, 99))
 @settings(max_examples=200, deadline=None)
 def test_every_request_gets_one_whole_response_whatever_is_done_to_it(deeds, messages, up, down, seed) -> None:
-    driver = Driver([fault(kind, seed, probability=0.6, **parameters) for kind, parameters in deeds])
-    for piece in cuts(b"".join(sent for sent, _ in messages), up):
+    driver = EngineDriver([fault(kind, seed, probability=0.6, **parameters) for kind, parameters in deeds])
+    for piece in split_at(b"".join(sent for sent, _ in messages), up):
         driver.client(piece)
         driver.advance(0.01)
     driver.advance(1)
@@ -259,7 +259,7 @@ def test_every_request_gets_one_whole_response_whatever_is_done_to_it(deeds, mes
             for line, (_, reply) in list(zip(asked, messages, strict=False))[served:]
         ]
         served = len(asked)
-        for piece in cuts(b"".join(answers), down):
+        for piece in split_at(b"".join(answers), down):
             driver.service(piece)
             driver.advance(0.01)
         driver.advance(1)
@@ -269,6 +269,6 @@ def test_every_request_gets_one_whole_response_whatever_is_done_to_it(deeds, mes
         if method == "HEAD" and b"chunked" in rest.partition(b"\r\n\r\n")[0]:
             rest = rest.partition(b"\r\n\r\n")[2]
         else:
-            rest = read(rest, method)[3]
+            rest = parse_response(rest, method)[3]
     assert rest == b""
     assert driver.over is None

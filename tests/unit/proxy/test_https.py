@@ -14,7 +14,7 @@ import pytest
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.model.described import nothing_touched
+from raftchaos.model.described import explain_no_effect
 from raftchaos.model.faults import FAULTS
 from raftchaos.proxy.dataplane import DataPlane
 from tests.support.proxy_loop import run_in_proxy_loop
@@ -80,7 +80,7 @@ def test_the_service_is_asked_by_its_own_name(tmp_path: Path) -> None:
 def test_faults_of_http_work_there(tmp_path: Path) -> None:
     async def check() -> None:
         async with world(tmp_path) as made:
-            made.plane.take_lease(SystemClock().boot() + 60)
+            made.plane.extend_lease(SystemClock().boot() + 60)
             parameters = {"statusCode": 503}
             made.plane.inject(FaultSpec("a#0@pay", "http_error", "pay", parameters, 1, SystemClock().boot() + 60))
             assert (await made.ask())[0].startswith(b"HTTP/1.1 503")
@@ -118,7 +118,7 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
     async def check() -> None:
         async with world(tmp_path, ends_tls=True) as made:
             assert b"Host: api.pay.test" in await ask(made, str(tmp_path / "tls.crt"))
-            made.plane.take_lease(SystemClock().boot() + 60)
+            made.plane.extend_lease(SystemClock().boot() + 60)
             for host, status in (("other.test", b"200"), ("*host", b"503")):
                 parameters = {"statusCode": 503, "match": {"host": [host]}}
                 made.plane.inject(FaultSpec("a#0@pay", "http_error", "pay", parameters, 1, SystemClock().boot() + 60))
@@ -127,7 +127,7 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
                 await ask(made, None)
             await until(lambda: made.plane.stats()["pay"].distrusted == 1)
             effect = made.plane.revert(["a#0@pay"])["a#0@pay"]
-            assert nothing_touched(FAULTS["http_error"], "proxy:pay", effect) == (
+            assert explain_no_effect(FAULTS["http_error"], "proxy:pay", effect) == (
                 "clients refused the certificate of the proxy 1 time"
             )
 

@@ -10,10 +10,10 @@ import pytest
 
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.model.reasons.execution import ConnectionsUnreadable
-from raftchaos.proxy.inner_tls import InnerTls
+from raftchaos.proxy.inner_tls import StartTlsSession
 from tests.support.protocols.mysql_wire import mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.tls.server_certificates import write_certificate
 
 ASKS = b"\0\0\0\x08\x04\xd2\x16\x2f"
@@ -35,7 +35,7 @@ class Client:
 
     def __init__(self, context: ssl.SSLContext | None, seed: int) -> None:
         self.remarks, self.server, self._chance = list[tuple[str, str]](), b"", random.Random(seed)
-        self._inner = InnerTls(context, lambda *told: self.remarks.append(told))
+        self._inner = StartTlsSession(context, lambda *told: self.remarks.append(told))
         trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -47,7 +47,7 @@ class Client:
 
     def say(self, data: bytes) -> bytes:
         self.server += b"".join(map(self._inner.from_client, self._pieces(data)))
-        return self._inner.pending()
+        return self._inner.take_client_output()
 
     def hear(self, data: bytes) -> bytes:
         return b"".join(map(self._inner.from_server, self._pieces(data)))
@@ -109,7 +109,7 @@ def test_no_bytes_do_harm(context: ssl.SSLContext, seed: int) -> None:
 def test_a_connection_with_tls_spoils_what_others_prove(before: bool) -> None:
     """Whether the fault begins before it or later."""
     refusing, other = fault("postgresql_error"), fault("redis_error")
-    sealed, plain = Driver([refusing, other] * before), Driver([refusing])
+    sealed, plain = EngineDriver([refusing, other] * before), EngineDriver([refusing])
     sealed.client(ASKS)
     sealed.service(b"S")
     sealed.set_faults(refusing, other)

@@ -12,22 +12,31 @@ from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.proxy_faults.kafka_error import KafkaErrorName
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.counts import STATUS
+from raftchaos.proxy.counts import STATUS_STRIDE
 from raftchaos.proxy.faults.kafka_error import KafkaError
 from tests.support.protocols.chunking import random_chunks
-from tests.support.protocols.kafka_wire import KINDS, answer, by_topic, decoded, errors, frames, request, versions
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.protocols.kafka_wire import (
+    MESSAGE_CLASSES,
+    answer,
+    by_topic,
+    decode_frame,
+    error_codes,
+    frames,
+    request,
+    versions,
+)
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 BY_TOPIC = ("Produce", "Fetch", "ListOffsets", "OffsetCommit", "Metadata")
 OF_GROUPS = ("FindCoordinator", "JoinGroup", "SyncGroup", "Heartbeat", "OffsetFetch")
-NAMES = {kinds[0].API_KEY: name for name, kinds in KINDS.items()}
+NAMES = {kinds[0].API_KEY: name for name, kinds in MESSAGE_CLASSES.items()}
 
 
 class Connection:
     """To a broker that serves all that it is asked for, and has told the names of its topics."""
 
     def __init__(self) -> None:
-        self.driver = Driver()
+        self.driver = EngineDriver()
         self.seen: list[dict[str, Any]] = []
         self.ask("ApiVersions", 3)
         self.ask("Metadata", 12)
@@ -38,7 +47,7 @@ class Connection:
         for frame in list(frames(self.driver.sent[UPSTREAM])):
             self.driver.sent[UPSTREAM] = self.driver.sent[UPSTREAM][len(frame) :]
             kind, version = NAMES[frame[5]], frame[7]
-            self.seen.append(asked := decoded(KINDS[kind][0], version, frame))
+            self.seen.append(asked := decode_frame(MESSAGE_CLASSES[kind][0], version, frame))
             if asked.get("acks") != 0:
                 said += answer(kind, version, asked["number"], only=list(by_topic(asked)))
         return said
@@ -50,7 +59,7 @@ class Connection:
         if said := self.answers():
             self.driver.service(said)
         got, self.driver.sent[DOWNSTREAM] = self.driver.sent[DOWNSTREAM], b""
-        return decoded(KINDS[kind][1], version, got)
+        return decode_frame(MESSAGE_CLASSES[kind][1], version, got)
 
 
 @pytest.mark.parametrize("kind", BY_TOPIC)
@@ -60,7 +69,7 @@ def test_only_the_topics_that_match_are_refused(kind: str, topic: str) -> None:
     one = Connection()
     one.driver.set_faults(fault("kafka_error", error="topic_authorization_failed", match={"topic": topic}))
     for version in versions(kind):
-        got = {name: errors(found) for name, found in by_topic(one.ask(kind, version)).items()}
+        got = {name: error_codes(found) for name, found in by_topic(one.ask(kind, version)).items()}
         assert got == {"orders": {29}, "clicks": {29} if topic == "*" else set()}, version
         if kind != "Metadata":
             assert [list(by_topic(asked)) for asked in one.seen] == [["clicks"]] * (topic != "*")
@@ -72,7 +81,7 @@ def test_only_the_groups_that_match_are_refused(kind: str) -> None:
     for group, wanted in (("sh*", {15}), ("other", set())):
         one.driver.set_faults(fault("kafka_error", error="coordinator_not_available", match={"group": group}))
         for version in versions(kind):
-            assert (errors(one.ask(kind, version)), bool(one.seen)) == (wanted, not wanted), version
+            assert (error_codes(one.ask(kind, version)), bool(one.seen)) == (wanted, not wanted), version
 
 
 @pytest.mark.parametrize("error", sorted(set(get_args(KafkaErrorName)) - {"throttle"}))
@@ -84,7 +93,7 @@ def test_each_error_has_the_number_that_kafka_gives_it(error: str) -> None:
         "message_too_large": "MESSAGE_SIZE_TOO_LARGE",
         "unknown_server_error": "UNKNOWN",
     }
-    assert known.for_code(made.code).message in (error.upper(), older.get(error))
+    assert known.for_code(made.error_code).message in (error.upper(), older.get(error))
 
 
 def test_an_unknown_error_is_refused_with_the_nearest() -> None:
@@ -97,8 +106,8 @@ def test_a_partition_without_a_leader_has_none_anywhere() -> None:
     one.driver.set_faults(fault("kafka_error", error="leader_not_available"))
     partitions = by_topic(one.ask("Metadata", 12))["orders"]["partitions"]
     assert {(each["error_code"], each["leader_id"]) for each in partitions} == {(5, -1)}
-    assert errors(one.ask("Produce", 9)) == errors(one.ask("Fetch", 16)) == {6}
-    assert errors(one.ask("Heartbeat", 4)) == set()
+    assert error_codes(one.ask("Produce", 9)) == error_codes(one.ask("Fetch", 16)) == {6}
+    assert error_codes(one.ask("Heartbeat", 4)) == set()
 
 
 def test_a_client_waits_before_the_errors_that_are_kept_for_it_fill_the_memory() -> None:
@@ -107,7 +116,7 @@ def test_a_client_waits_before_the_errors_that_are_kept_for_it_fill_the_memory()
     one.driver.set_faults(fault("kafka_error", error="not_coordinator"))
     one.driver.client(request("ApiVersions", 3))
     large = request("Heartbeat", 4, group_id="g" * 30_000)
-    for _ in range(limits.PROXY_BUFFER // len(large) + 1):
+    for _ in range(limits.PROXY_BUFFER_BYTES // len(large) + 1):
         assert not one.driver.paused[UPSTREAM]
         one.driver.client(large)
     assert one.driver.paused[UPSTREAM]
@@ -120,14 +129,14 @@ def test_records_that_time_out_are_written() -> None:
     one.driver.set_faults(fault("kafka_error", error="request_timed_out", match={"topic": "orders"}))
     for version in versions("Produce"):
         got = by_topic(one.ask("Produce", version))
-        assert (errors(got["orders"]), errors(got["clicks"]), len(by_topic(one.seen[0]))) == ({7}, set(), 2)
+        assert (error_codes(got["orders"]), error_codes(got["clicks"]), len(by_topic(one.seen[0]))) == ({7}, set(), 2)
 
 
 def test_a_session_of_fetches_ends() -> None:
     """Its requests do not name the partitions that are to fail."""
     one = Connection()
     one.driver.set_faults(fault("kafka_error", match={"topic": "orders"}))
-    assert errors(one.ask("Fetch", 16, session_id=5, session_epoch=9, only=[])) == {70}
+    assert error_codes(one.ask("Fetch", 16, session_id=5, session_epoch=9, only=[])) == {70}
     one.ask("Fetch", 16, session_epoch=0, only=["clicks"])
     assert one.seen[0]["session_epoch"] == -1
 
@@ -142,7 +151,7 @@ def test_a_throttled_client_is_not_heard_until_its_time_is_over() -> None:
     assert not one.answers()
     one.driver.advance(0.2)
     one.driver.service(one.answers())
-    assert decoded(KINDS["Fetch"][1], 16, one.driver.sent[DOWNSTREAM])["throttle_time_ms"] == 2000
+    assert decode_frame(MESSAGE_CLASSES["Fetch"][1], 16, one.driver.sent[DOWNSTREAM])["throttle_time_ms"] == 2000
     one.driver.client(request("Heartbeat", 4))
     assert not one.answers()
     one.driver.set_faults()
@@ -180,10 +189,13 @@ def test_requests_are_counted_by_name_with_their_errors(kind: str) -> None:
     one.driver.sent[UPSTREAM] = b""
     one.driver.set_faults(fault("kafka_error"))
     one.ask(kind, 9)
-    ends = one.driver.stats.counts.operations[kind]
-    statuses = sorted({key // STATUS for key in ends})
+    ends = one.driver.stats.current_second.operations[kind]
+    statuses = sorted({key // STATUS_STRIDE for key in ends})
     count = len(versions(kind))
-    assert [sum(n for key, n in ends.items() if key // STATUS == each) for each in statuses] == [2 * count, count + 1]
+    assert [sum(n for key, n in ends.items() if key // STATUS_STRIDE == each) for each in statuses] == [
+        2 * count,
+        count + 1,
+    ]
 
 
 @pytest.mark.parametrize("seed", range(15))
@@ -217,25 +229,25 @@ def test_each_request_gets_its_own_answer(seed: int) -> None:
     got = list(frames(driver.sent[DOWNSTREAM]))
     seen = {each["number"]: set(by_topic(each)) for each in one.seen}
     for number, ((kind, version), frame) in enumerate(zip(asked, got, strict=True)):
-        told = decoded(KINDS[kind][1], version, frame)
+        told = decode_frame(MESSAGE_CLASSES[kind][1], version, frame)
         assert told["number"] == number
         if kind in OF_GROUPS:
-            assert bool(errors(told)) == (number not in seen)
+            assert bool(error_codes(told)) == (number not in seen)
         elif kind != "Metadata":
             assert set(by_topic(told)) == {"orders", "clicks"}
-            assert {name for name, topic in by_topic(told).items() if not errors(topic)} == seen.get(number, set())
+            assert {name for name, topic in by_topic(told).items() if not error_codes(topic)} == seen.get(number, set())
 
 
 @pytest.mark.parametrize("seed", range(11))
 def test_damaged_bytes_break_nothing(seed: int) -> None:
     """Without a fault every byte arrives."""
     chance = random.Random(seed)
-    kind = sorted(KINDS)[seed % len(KINDS)]
+    kind = sorted(MESSAGE_CLASSES)[seed % len(MESSAGE_CLASSES)]
     version, hello = chance.choice(versions(kind)), (request("ApiVersions", 3), answer("ApiVersions", 3))
     true = request(kind, version), answer(kind, version)
     faults = [fault("kafka_error", error=error, probability=0.5) for error in get_args(KafkaErrorName)]
     for _ in range(40):
-        driver, both = Driver(chance.sample(faults, chance.choice((0, 3)))), [bytearray(one * 2) for one in true]
+        driver, both = EngineDriver(chance.sample(faults, chance.choice((0, 3)))), [bytearray(one * 2) for one in true]
         for data in chance.choices(both, k=3):
             at = chance.randrange(min(len(data), chance.choice((60, 4000))))
             data[at : at + 1] = chance.choice((b"", b"\0", b"\xff", b"\xff" * 9, b"\x7f\xff\xff\xff"))

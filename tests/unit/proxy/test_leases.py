@@ -19,18 +19,18 @@ def spec(run: str, end: float, lease: str) -> FaultSpec:
 def test_each_lease_ends_what_stands_under_it() -> None:
     changes: list[str] = []
     table = FaultTable(FAULTS, changes.append)
-    assert table.next_end == math.inf
+    assert table.next_expiry == math.inf
     table.inject(spec("run", 103.0, NODE_LEASE), ["web"], 100.0)
     table.inject(spec("own", 102.0, MAIN_LEASE), ["web"], 100.0)
-    assert (table.next_end, table.lease_end) == (102.0, 103.0)
-    table.take_lease(110.0, 101.0, MAIN_LEASE)
-    assert table.next_end == 103.0
+    assert (table.next_expiry, table.lease_end) == (102.0, 103.0)
+    table.extend_lease(110.0, 101.0, MAIN_LEASE)
+    assert table.next_expiry == 103.0
     assert table.expire(104.0)
-    assert (table.keys(), table.next_end) == (["own"], 110.0)
-    table.take_lease(120.0, 104.0)
+    assert (table.keys(), table.next_expiry) == (["own"], 110.0)
+    table.extend_lease(120.0, 104.0)
     with pytest.raises(FaultRefused, match="is over"):
         table.inject(spec("run", 120.0, NODE_LEASE), ["web"], 104.0)
-    table.take_lease(130.0, 111.0, MAIN_LEASE)
+    table.extend_lease(130.0, 111.0, MAIN_LEASE)
     assert table.keys() == [], "a lease that has ended is not extended"
     assert not table.expire(112.0)
     assert len(changes) == 4
@@ -38,6 +38,6 @@ def test_each_lease_ends_what_stands_under_it() -> None:
 
 def test_of_a_whole_table_only_that_is_refused_whose_lease_has_ended() -> None:
     table = FaultTable(FAULTS, lambda proxy: None)
-    refused = table.replace([spec("run", 99.0, NODE_LEASE), spec("own", 103.0, MAIN_LEASE)], ["web"], 100.0)
+    refused = table.replace_all([spec("run", 99.0, NODE_LEASE), spec("own", 103.0, MAIN_LEASE)], ["web"], 100.0)
     assert list(refused) == ["run"]
     assert table.keys() == ["own"]

@@ -54,7 +54,7 @@ async def _filled(certificate: str, key: str) -> None:
     await plane.add_proxy(ProxySpec("web", f"127.0.0.1:{port}", upstream, certificate, key), sock)
     client = Client(port, certificate)
     async with asyncio.timeout(20):
-        streams = [await client.served() for _ in range(limits.PROXY_CONNECTIONS)]
+        streams = [await client.served() for _ in range(limits.MAX_PROXY_CONNECTIONS)]
         assert None not in streams
         for _ in range(3):
             assert await client.served() is None, "one is too many"
@@ -74,7 +74,7 @@ async def _filled(certificate: str, key: str) -> None:
 def test_a_proxy_that_was_full_serves_again(
     loop: object, secure: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "PROXY_CONNECTIONS", 4)
+    monkeypatch.setattr(limits, "MAX_PROXY_CONNECTIONS", 4)
     certificate, key = write_certificate(tmp_path) if secure else ("", "")
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
         runner.run(_filled(certificate, key))

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from tests.support.documents import one
+from tests.support.documents import resolve_experiment
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.support.proxy.engine_driver import fault
 
@@ -111,4 +111,4 @@ def test_an_error_that_no_server_sends_is_refused_with_what_is_meant(type_: str,
     head = "apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}"
     step = f"{{name: a, scenario: {type_}, parameters: {{error: {error!r}}}}}"
     with pytest.raises(InvalidDocument, match=told):
-        one(f"{{{head}, spec: {{steps: [{step}]}}}}")
+        resolve_experiment(f"{{{head}, spec: {{steps: [{step}]}}}}")

@@ -8,10 +8,10 @@ from collections import Counter
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import Cell
-from raftchaos.proxy.cells import Folding
+from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.proxy.cells import TrafficAggregator
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.statement_names import name_of
+from raftchaos.proxy.statement_names import statement_name
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.support.protocols.postgresql_wire import (
     READY_FOR_QUERY,
@@ -21,14 +21,14 @@ from tests.support.protocols.postgresql_wire import (
     split_postgresql_messages,
 )
 from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 
-def counted(cell: Cell) -> dict[str, tuple[int, int]]:
+def counted(cell: TrafficBucket) -> dict[str, tuple[int, int]]:
     return {one.name: (one.requests, one.failed) for one in cell.operations}
 
 
-def in_pieces(driver: Driver, direction: int, data: bytes, chance: random.Random) -> None:
+def in_pieces(driver: EngineDriver, direction: int, data: bytes, chance: random.Random) -> None:
     while data:
         size = chance.choice([1, 5, 100, 5000])
         driver.data(direction, data[:size])
@@ -50,7 +50,7 @@ def in_pieces(driver: Driver, direction: int, data: bytes, chance: random.Random
     ],
 )
 def test_a_statement_is_named_by_what_it_does_to_which_table(statement: str, name: str) -> None:
-    assert name_of(statement.encode()) == name
+    assert statement_name(statement.encode()) == name
 
 
 @pytest.mark.parametrize("dialect", ["postgresql", "mysql"])
@@ -61,14 +61,14 @@ def test_no_value_gets_into_a_name(dialect: str) -> None:
     values += ['"from secret"', "# from secret\n"] if dialect == "mysql" else ["$$ from secret $$", "$a$secret$a$"]
     for _ in range(3000):
         statement = " ".join(chance.choice(chance.choice([words, words, values])) for _ in range(chance.randint(1, 7)))
-        name = name_of(statement.encode(), mysql=dialect == "mysql")
+        name = statement_name(statement.encode(), mysql=dialect == "mysql")
         assert "secret" not in name, statement
         assert "4711" not in name, statement
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_commands_of_redis_count_as_their_client_saw_them(seed: int) -> None:
-    chance, driver, server, names = random.Random(seed), Driver(), FakeRedisServer(), []
+    chance, driver, server, names = random.Random(seed), EngineDriver(), FakeRedisServer(), []
     for _ in range(30):
         driver.set_faults(*chance.choice([[], [fault("redis_error", seed=seed, probability=0.5)]]))
         batch = [chance.choice(["GET", "SET", "INCR"]) for _ in range(chance.randint(1, 3))]
@@ -83,7 +83,7 @@ def test_commands_of_redis_count_as_their_client_saw_them(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_queries_of_postgresql_count_as_their_client_saw_them(seed: int) -> None:
-    chance, driver, server, names = random.Random(seed), Driver(), FakePostgresqlServer(), []
+    chance, driver, server, names = random.Random(seed), EngineDriver(), FakePostgresqlServer(), []
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     for number in range(30):
@@ -117,14 +117,14 @@ def test_queries_of_mysql() -> None:
 
 
 def test_the_delay_of_a_fault_is_part_of_the_time_and_no_answer_is_a_failure() -> None:
-    driver = Driver([fault("latency", latencyMs=200, jitterMs=0)])
+    driver = EngineDriver([fault("latency", latencyMs=200, jitterMs=0)])
     for _ in range(3):
         driver.client(redis_command("GET", "a"))
         driver.advance(0.05)
         driver.service(b"$-1\r\n")
     driver.advance(1)
     driver.client(redis_command("SET", "a", "b"))
-    driver.engine.drop()
+    driver.engine.on_abort()
     cell = driver.cell()
     assert counted(cell) == {"GET": (3, 0), "SET": (1, 1)}
     latencies = cell.operations[0].latencies
@@ -132,19 +132,22 @@ def test_the_delay_of_a_fault_is_part_of_the_time_and_no_answer_is_a_failure() -
 
 
 def test_an_endless_pipeline_is_counted_in_bounded_memory() -> None:
-    driver, count = Driver(), 3 * limits.PROXY_PIPELINE
+    driver, count = EngineDriver(), 3 * limits.MAX_PIPELINED_REQUESTS
     driver.client(redis_command("INCR", "a") * count)
     driver.service(b":1\r\n" * count)
     assert counted(driver.cell()) == {"INCR": (count, 0)}
 
 
 def test_names_are_bounded_and_those_that_rest_make_room() -> None:
-    folding = Folding()
-    for number in range(3 * limits.OPERATIONS):
-        folding.proxy("db").operated(f"alter t{number}", 0.1, failed=False)
-    cell = Cell.decode(folding.close(0, {}).encode())
-    assert (len(cell.operations), counted(cell)["other"]) == (limits.OPERATIONS + 1, (2 * limits.OPERATIONS, 0))
-    for at, kept in ((1, False), (1 + int(limits.EVENT_IDLE), True)):
-        folding.proxy("db").operated("select orders", 0.1, failed=False)
-        folding.close(at, {})
+    folding = TrafficAggregator()
+    for number in range(3 * limits.MAX_OPERATION_NAMES):
+        folding.counters_for("db").record_operation(f"alter t{number}", 0.1, failed=False)
+    cell = TrafficBucket.decode(folding.close_second(0, {}).encode())
+    assert (len(cell.operations), counted(cell)["other"]) == (
+        limits.MAX_OPERATION_NAMES + 1,
+        (2 * limits.MAX_OPERATION_NAMES, 0),
+    )
+    for at, kept in ((1, False), (1 + int(limits.EVENT_NAME_IDLE_TIMEOUT), True)):
+        folding.counters_for("db").record_operation("select orders", 0.1, failed=False)
+        folding.close_second(at, {})
         assert ("select orders" in [one.name for one in folding.traffic.operations]) is kept

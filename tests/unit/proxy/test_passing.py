@@ -7,10 +7,10 @@ import random
 import pytest
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.heads import whole_request, whole_response
-from raftchaos.proxy.passing import MANY
-from raftchaos.proxy.toxic import Fault
-from tests.support.proxy.engine_driver import Driver, fault
+from raftchaos.proxy.heads import match_complete_request, match_complete_response
+from raftchaos.proxy.passing import MAX_BATCH_PAIRS
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 GET = b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n"
 POST = b"POST /b HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nUser-Agent: me\r\n\r\nabc"
@@ -51,28 +51,28 @@ NOT_RESPONSES = [
 
 
 def test_only_a_whole_usual_request_is_one() -> None:
-    assert whole_request(GET) == b"GET /a"
-    assert whole_request(POST) == b"POST /b"
-    assert [data for data in NOT_REQUESTS if whole_request(data) is not None] == []
+    assert match_complete_request(GET) == b"GET /a"
+    assert match_complete_request(POST) == b"POST /b"
+    assert [data for data in NOT_REQUESTS if match_complete_request(data) is not None] == []
 
 
 def test_only_a_whole_final_response_is_one() -> None:
-    assert whole_response(OK) == 200
-    assert whole_response(b"HTTP/1.1 304 Not Modified\r\nContent-Length: 7\r\nETag: a\r\n\r\n") == 304
-    assert [data for data in NOT_RESPONSES if whole_response(data)] == []
+    assert match_complete_response(OK) == 200
+    assert match_complete_response(b"HTTP/1.1 304 Not Modified\r\nContent-Length: 7\r\nETag: a\r\n\r\n") == 304
+    assert [data for data in NOT_RESPONSES if match_complete_response(data)] == []
 
 
 def test_requests_pass_again_after_a_response_that_announced_chunks_and_had_no_body() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     head = b"HEAD / HTTP/1.1\r\nHost: x\r\n\r\n"
     for asked, told in [(head, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"), (GET, OK)]:
         driver.client(asked)
         driver.service(told)
         driver.catch_up()
-    assert driver.passing.rests
+    assert driver.passing.is_idle
 
 
-class Seen(Driver):
+class Seen(EngineDriver):
     """A connection of which the engine sees everything at once."""
 
     def data(self, direction: int, data: bytes) -> None:
@@ -83,8 +83,8 @@ class Seen(Driver):
 def test_whatever_has_passed_a_fault_finds_the_same_as_if_it_had_been_followed(seed: int) -> None:
     chance = random.Random(seed)
     usual = 0.97 if seed % 2 else 0.6
-    pair = Driver(), Seen()
-    for _ in range(chance.randrange(3 * MANY)):
+    pair = EngineDriver(), Seen()
+    for _ in range(chance.randrange(3 * MAX_BATCH_PAIRS)):
         asked = chance.choice([GET, POST] if chance.random() < usual else NOT_REQUESTS)
         told = OK if chance.random() < usual else chance.choice(NOT_RESPONSES)
         turns = [(UPSTREAM, asked), (DOWNSTREAM, told)]
@@ -106,8 +106,8 @@ def test_whatever_has_passed_a_fault_finds_the_same_as_if_it_had_been_followed(s
         driver.set_faults(error)
         for data in (OK, GET, GET):
             driver.data(DOWNSTREAM if data is OK else UPSTREAM, data)
-        driver.engine.drop()
-        cell = driver.folding.close(1_700_000_000, {})
+        driver.engine.on_abort()
+        cell = driver.folding.close_second(1_700_000_000, {})
         found.append((driver.sent, driver.shut, driver.over, error.effect.report(), driver.stats.requests, cell.counts))
     assert found[0] == found[1]
 
@@ -126,18 +126,18 @@ ON_BYTES: list[tuple[str, dict[str, object]]] = [
 ]
 
 
-def summed(driver: Driver) -> tuple[object, ...]:
+def summed(driver: EngineDriver) -> tuple[object, ...]:
     """The cell of the second that is over, without the single requests that it has picked."""
     cell = driver.cell()
     return cell.counts, {name: found.counts for name, found in cell.latencies.items()}, cell.waiting
 
 
-def shaped(driver: Driver, seed: int) -> tuple[object, ...]:
+def shaped(driver: EngineDriver, seed: int) -> tuple[object, ...]:
     """All that can be seen of a connection on which faults come and go, and anything happens at any time."""
     chance = random.Random(seed)
     usual = 0.98 if seed % 2 else 0.85
     first = chance.choice([b"", b"", b"\x00", b"\x16\x03"])  # of each message: HTTP, an unknown protocol, TLS
-    faults: list[Fault] = []
+    faults: list[TrafficFault] = []
     cells = []
     for turn in range(120):
         if not turn or chance.random() > usual:
@@ -156,23 +156,23 @@ def shaped(driver: Driver, seed: int) -> tuple[object, ...]:
     if driver.over is None:
         driver.eof(chance.randrange(2))
         driver.advance(1)
-    driver.engine.drop()
+    driver.engine.on_abort()
     effects = [one.effect.report() for one in faults]
     return driver.sent, driver.shut, driver.over, effects, driver.stats.report(), cells, summed(driver)
 
 
 @pytest.mark.parametrize("seed", range(80))
 def test_what_is_shaped_without_the_engine_arrives_and_counts_as_with_it(seed: int) -> None:
-    fast, seen = Driver(), Seen()
+    fast, seen = EngineDriver(), Seen()
     assert shaped(fast, seed) == shaped(seen, seed)
     assert set(fast.times) <= set(seen.times)
 
 
 def test_usual_messages_under_a_delay_do_not_reach_the_engine() -> None:
-    driver = Driver([fault("latency", latencyMs=5)])
+    driver = EngineDriver([fault("latency", latencyMs=5)])
     for _ in range(3):
         driver.client(GET)
         driver.service(OK)
-        held = driver.budget.held
+        held = driver.budget.queued_bytes
         driver.advance(0.006)
     assert (held, driver.sent[DOWNSTREAM]) == (0, 3 * OK)

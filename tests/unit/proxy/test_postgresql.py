@@ -15,14 +15,14 @@ from tests.support.protocols.postgresql_wire import (
     postgresql_message,
     split_postgresql_messages,
 )
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 
 @pytest.mark.parametrize("seed", range(60))
 def test_each_statement_is_done_or_refused(seed: int) -> None:
     """However the bytes are cut, and whenever a fault begins and ends."""
     chance = random.Random(seed)
-    driver, server = Driver(), FakePostgresqlServer()
+    driver, server = EngineDriver(), FakePostgresqlServer()
     driver.client(STARTUP_MESSAGE)
     driver.service(postgresql_message(b"R", bytes(4)) + READY_FOR_QUERY)
     greeting, on, asked = len(driver.sent[DOWNSTREAM]), False, []
@@ -67,7 +67,7 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
 
 
 def test_a_session_without_work_ends_when_its_server_does() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     driver.set_faults(fault("postgresql_error", error="admin_shutdown"))
@@ -76,7 +76,7 @@ def test_a_session_without_work_ends_when_its_server_does() -> None:
 
 
 def test_only_what_a_matcher_names_is_refused() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     match = {"query": ["update orders*", "select pg_sleep*"]}
@@ -93,16 +93,16 @@ def test_only_what_a_matcher_names_is_refused() -> None:
 
 
 def test_a_server_that_answers_nothing_does_not_fill_the_memory_with_its_errors() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     driver.set_faults(fault("postgresql_error"))
-    driver.client(postgresql_message(b"Q", b"insert\0") * (limits.PROXY_PIPELINE + 5))
-    assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.PROXY_PIPELINE
+    driver.client(postgresql_message(b"Q", b"insert\0") * (limits.MAX_PIPELINED_REQUESTS + 5))
+    assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.MAX_PIPELINED_REQUESTS
 
 
 def test_a_comment_that_is_longer_than_what_is_read_is_no_statement() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     driver.set_faults(fault("postgresql_error"))
@@ -111,7 +111,7 @@ def test_a_comment_that_is_longer_than_what_is_read_is_no_statement() -> None:
 
 
 def test_what_is_encrypted_passes_as_it_is() -> None:
-    driver = Driver([fault("postgresql_error")])
+    driver = EngineDriver([fault("postgresql_error")])
     driver.client((8).to_bytes(4, "big") + b"\x04\xd2\x16\x2f")
     driver.service(b"S")
     driver.client(b"\x16\x03\x01" + b"q" * 100)
@@ -138,7 +138,7 @@ def test_no_bytes_do_harm(seed: int) -> None:
         postgresql_message(b"B"),
         postgresql_message(b"S"),
     ]
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     for _ in range(200):
@@ -154,7 +154,7 @@ def test_no_bytes_do_harm(seed: int) -> None:
 def test_other_faults_act_on_what_comes_together() -> None:
     """A delay is drawn for each burst, and not for each row in it."""
     slow = fault("latency", latencyMs=100)
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     driver.set_faults(slow)

@@ -5,15 +5,20 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.model.faults import FAULTS
-from raftchaos.model.pod_probes import GRPC, PodProbe
+from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
-from raftchaos.proxy.http2 import PREFACE, SETTINGS, frame, headers_frame
-from raftchaos.proxy.toxic import Fault
-from tests.support.proxy.engine_driver import DATA, Driver, fault
+from raftchaos.proxy.http2 import PREFACE, SETTINGS, encode_frame, headers_frame
+from raftchaos.proxy.toxic import TrafficFault
+from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, fault
 
-PROBES = (PodProbe(80, "/ready?full=1"), PodProbe(80, "/own", "Sentinel/2"), PodProbe(80, GRPC), PodProbe(80))
-IN_PODS = [name for name in PROXY_FAULTS if FAULTS[name].parameters.in_pods]
+PROBES = (
+    KubeletProbe(80, "/ready?full=1"),
+    KubeletProbe(80, "/own", "Sentinel/2"),
+    KubeletProbe(80, GRPC_HEALTH_PATH),
+    KubeletProbe(80),
+)
+IN_PODS = [name for name in PROXY_FAULTS if FAULTS[name].parameters.supports_pods]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
@@ -23,17 +28,17 @@ def request(target: str = "/ready?full=1", agent: str = "kube-probe/1.36") -> by
     return f"{lines}Connection: close\r\n\r\n".encode()
 
 
-def sparing(kind: str, **parameters: object) -> Fault:
+def sparing(kind: str, **parameters: object) -> TrafficFault:
     """A fault in a pod."""
     made = fault(kind, **parameters)
-    made.spares = PROBES
+    made.spared_probes = PROBES
     return made
 
 
 @pytest.mark.parametrize("kind", IN_PODS)
 def test_no_fault_touches_a_probe(kind: str) -> None:
     wanted = sparing(kind)
-    driver = Driver([wanted])
+    driver = EngineDriver([wanted])
     driver.client(request())
     driver.service(OK)
     assert driver.sent == [request(), OK]
@@ -54,9 +59,9 @@ def test_it_is_known_by_its_path_and_by_who_asks() -> None:
         (request("/own"), False),
         (request()[:30], False),
         (b"\x16\x03\x01\x02\x00\x01", False),
-        (DATA, False),
+        (OPAQUE_DATA, False),
     ):
-        driver = Driver([sparing("latency", latencyMs=2500)])
+        driver = EngineDriver([sparing("latency", latencyMs=2500)])
         driver.client(said)
         assert (driver.sent[UPSTREAM] == said) is not kubelet or kubelet, said
         driver.service(OK)
@@ -65,31 +70,31 @@ def test_it_is_known_by_its_path_and_by_who_asks() -> None:
 
 def test_a_probe_over_grpc_is_known_by_its_call() -> None:
     for agent, kubelet in ((b"kube-probe/1.36 grpc-go/1.72", True), (b"grpc-go/1.72", False)):
-        driver = Driver([sparing("reset_peer")])
-        settings = frame(SETTINGS, 0, 0, b"")
+        driver = EngineDriver([sparing("reset_peer")])
+        settings = encode_frame(SETTINGS, 0, 0, b"")
         driver.service(settings)
         driver.client(PREFACE)
         driver.client(settings)
         assert driver.sent == [PREFACE + settings, settings]
-        driver.client(headers_frame(1, [(b":path", GRPC.encode()), (b"user-agent", agent)]))
+        driver.client(headers_frame(1, [(b":path", GRPC_HEALTH_PATH.encode()), (b"user-agent", agent)]))
         assert (driver.over is None) is kubelet
         assert driver.over in (None, Reset)
 
 
 def test_one_that_only_connects_sees_no_reset() -> None:
-    driver = Driver([sparing("reset_peer")])
+    driver = EngineDriver([sparing("reset_peer")])
     driver.eof(UPSTREAM)
     assert driver.over is None
-    driver = Driver([sparing("reset_peer")])
+    driver = EngineDriver([sparing("reset_peer")])
     driver.advance(2)
     assert driver.over is Reset, "a client that waits in silence"
-    driver = Driver([sparing("reset_peer")])
+    driver = EngineDriver([sparing("reset_peer")])
     driver.client(request("/pay"))
     assert (driver.sent[UPSTREAM], driver.over) == (b"", Reset)
 
 
 def test_a_service_that_speaks_first_speaks_to_clients() -> None:
-    driver = Driver([sparing("latency", latencyMs=2500)])
+    driver = EngineDriver([sparing("latency", latencyMs=2500)])
     driver.service(b"220 mail\r\n")
     assert driver.sent[DOWNSTREAM] == b""
     driver.advance(2.6)
@@ -97,6 +102,6 @@ def test_a_service_that_speaks_first_speaks_to_clients() -> None:
 
 
 def test_who_wants_to_hit_the_probes_hits_them() -> None:
-    driver = Driver([sparing("latency"), fault("http_error")])
+    driver = EngineDriver([sparing("latency"), fault("http_error")])
     driver.client(request())
     assert driver.sent[DOWNSTREAM].startswith(b"HTTP/1.1 5")

@@ -16,15 +16,17 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import ProxyUnavailable
-from raftchaos.proxy.child import Child
+from raftchaos.proxy.child import ProxyProcessHandle
 from raftchaos.proxy.client import ProxyClient
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.process_driver import World, boot, connected, read_response, request, revert
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, read_response, request, revert
 from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-async def test_a_lost_process_is_replaced_with_its_ports_and_faults(world: World, number: signal.Signals) -> None:
+async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
+    world: ProxyProcessDriver, number: signal.Signals
+) -> None:
     run = await world.inject("http_error")
     assert (await world.get())[0] == 503
     before = (await world.process.effects())[run]["touched"]
@@ -41,7 +43,7 @@ async def test_a_lost_process_is_replaced_with_its_ports_and_faults(world: World
     assert (await world.get())[0] == 200
 
 
-async def test_faults_of_a_lost_process_count_as_reverted(world: World) -> None:
+async def test_faults_of_a_lost_process_count_as_reverted(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error")
     os.kill(world.process.pid, signal.SIGKILL)
     await until(lambda: not world.process.ready)
@@ -50,15 +52,15 @@ async def test_faults_of_a_lost_process_count_as_reverted(world: World) -> None:
     assert (await world.get())[0] == 200
 
 
-async def test_a_stop_amid_a_call_ends_the_process_at_once(process: ProxyProcess) -> None:
+async def test_a_stop_amid_a_call_ends_the_process_at_once(process: ProxySupervisor) -> None:
     assert process.pid is not None
     os.kill(process.pid, signal.SIGSTOP)
-    process.set_lease(boot() + 60)
+    process.set_lease(boot_time() + 60)
     await asyncio.sleep(0.05)  # the call that tells it waits for its answer
     stopping = asyncio.create_task(process.stop())
     await asyncio.sleep(0.05)
     os.kill(process.pid, signal.SIGCONT)
-    async with asyncio.timeout(limits.CONTROL_CALL / 2):
+    async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT / 2):
         await stopping
 
 
@@ -85,17 +87,17 @@ def listens(path: Path) -> bool:
 
 async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     child = subprocess.Popen([sys.executable, "-c", BUSY, "--socket", str(socket_path)])  # noqa: ASYNC220
-    process = ProxyProcess(socket_path, SystemClock())
+    process = ProxySupervisor(socket_path, SystemClock())
     try:
         await until(lambda: listens(socket_path))
         await process.start()
         assert process.pid == child.pid
         assert ProxyClient.call.__kwdefaults__ is not None
         monkeypatch.setitem(ProxyClient.call.__kwdefaults__, "timeout", 0.2)
-        monkeypatch.setattr(limits, "CONTROL_PING", 0.05)
+        monkeypatch.setattr(limits, "CONTROL_PING_INTERVAL", 0.05)
         looks = []
-        hangs = Child.hangs
-        monkeypatch.setattr(Child, "hangs", lambda child, used: looks.append(used) or hangs(child, used))
+        hangs = ProxyProcessHandle.is_hung
+        monkeypatch.setattr(ProxyProcessHandle, "is_hung", lambda child, used: looks.append(used) or hangs(child, used))
         await until(lambda: len(looks) >= 2)
         assert (process.pid, process.restarts) == (child.pid, 0)
     finally:
@@ -106,9 +108,9 @@ async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeyp
 
 async def test_main_dies_and_the_next_one_adopts(socket_path: Path, tmp_path: Path) -> None:
     """The proxy goes on relaying, keeps its ports, and what the dead main wanted is off under the next."""
-    first = ProxyProcess(socket_path, SystemClock(), log_path=tmp_path / "log")
+    first = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
     await first.start()
-    async with World.open(first) as world:
+    async with ProxyProcessDriver.open(first) as world:
         run = await world.inject("http_error")
         reader, writer = await world.connect()
         pid = first.pid
@@ -117,7 +119,7 @@ async def test_main_dies_and_the_next_one_adopts(socket_path: Path, tmp_path: Pa
             sock.close()
         writer.write(request("GET", "/"))
         assert (await read_response(reader))[0] == 503, "it goes on without main"
-        world.process = second = ProxyProcess(socket_path, SystemClock(), log_path=tmp_path / "log")
+        world.process = second = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
         await second.start()
         assert second.pid == pid
         assert set(await second.proxies()) == {"web", "echo"}
@@ -138,13 +140,13 @@ async def test_main_dies_and_the_next_one_adopts(socket_path: Path, tmp_path: Pa
 
 
 async def test_a_process_of_another_release_makes_room(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    first = ProxyProcess(socket_path, SystemClock())
+    first = ProxySupervisor(socket_path, SystemClock())
     await first.start()
-    async with World.open(first) as world:
+    async with ProxyProcessDriver.open(first) as world:
         pid = first.pid
         await first.stop(shutdown=False)
         monkeypatch.setattr("raftchaos.proxy.process.VERSION", "999")
-        world.process = second = ProxyProcess(socket_path, SystemClock())
+        world.process = second = ProxySupervisor(socket_path, SystemClock())
         await second.start()
         assert second.pid != pid
         for name, sock in (await second.take_sockets()).items():
@@ -156,7 +158,7 @@ async def test_a_process_of_another_release_makes_room(socket_path: Path, monkey
         await second.stop()
 
 
-async def test_a_frozen_main_does_not_matter(world: World) -> None:
+async def test_a_frozen_main_does_not_matter(world: ProxyProcessDriver) -> None:
     """A controlling client that is stopped holds up neither traffic, nor other clients, nor the end of its lease."""
     code = (
         "import sys, time; from pathlib import Path; from raftchaos.proxy import control\n"
@@ -173,9 +175,9 @@ async def test_a_frozen_main_does_not_matter(world: World) -> None:
     child.send_signal(signal.SIGSTOP)
     try:
         assert (await world.get())[0] == 503
-        begin = boot()
+        begin = boot_time()
         while (await world.get())[0] == 503:
-            assert boot() < begin + 3
+            assert boot_time() < begin + 3
             await asyncio.sleep(0.02)
         effect = await asyncio.to_thread(revert, world.process.socket_path, "r")
         assert isinstance(effect, dict)
@@ -208,7 +210,7 @@ async def test_a_process_without_main_ends_after_its_time(socket_path: Path) -> 
         await ProxyClient.connect(socket_path)
 
 
-async def test_what_the_process_says_its_main_says(world: World, caplog: pytest.LogCaptureFixture) -> None:
+async def test_what_the_process_says_its_main_says(world: ProxyProcessDriver, caplog: pytest.LogCaptureFixture) -> None:
     """It outlives its main, so it must never wait for somebody who reads its lines."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
         stranger.connect(world.process.socket_path)

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 
@@ -17,7 +17,7 @@ READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 def test_each_command_gets_its_own_answer(seed: int) -> None:
     """In any pipeline and transaction, whenever a fault begins and ends. What was refused has not been done."""
     chance = random.Random(seed)
-    driver, server = Driver(), FakeRedisServer()
+    driver, server = EngineDriver(), FakeRedisServer()
     on, wanted, refused = False, 0, 0
     names: list[str] = []
     for number in range(60):
@@ -57,7 +57,7 @@ def test_each_command_gets_its_own_answer(seed: int) -> None:
     assert sent.count(b"\r\nSET\r\n") == names.count("SET") - refused
 
 
-def _let_answer(driver: Driver, server: FakeRedisServer, chance: random.Random) -> None:
+def _let_answer(driver: EngineDriver, server: FakeRedisServer, chance: random.Random) -> None:
     data = server.answer(driver.sent[UPSTREAM])
     while data:
         size = chance.choice([1, 9, 300])
@@ -66,7 +66,7 @@ def _let_answer(driver: Driver, server: FakeRedisServer, chance: random.Random) 
 
 
 def test_only_what_a_matcher_names_is_refused() -> None:
-    driver = Driver([fault("redis_error", error="loading", match={"command": "get", "key": "cart:*"})])
+    driver = EngineDriver([fault("redis_error", error="loading", match={"command": "get", "key": "cart:*"})])
     driver.client(redis_command("GET", "cart:1") + redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x"))
     assert driver.sent[UPSTREAM] == redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x")
     assert driver.sent[DOWNSTREAM] == b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -74,14 +74,14 @@ def test_only_what_a_matcher_names_is_refused() -> None:
 
 def test_a_server_that_loads_says_so() -> None:
     """Clients ask for it when they connect, and wait."""
-    driver = Driver([fault("redis_error", error="loading")])
+    driver = EngineDriver([fault("redis_error", error="loading")])
     driver.client(redis_command("INFO") + redis_command("INFO"))
     driver.service(b"$24\r\n# Persistence\r\nloading:0\r\n" * 2)
     assert driver.sent[DOWNSTREAM] == b"$24\r\n# Persistence\r\nloading:1\r\n" * 2
 
 
 def test_what_a_client_types() -> None:
-    driver = Driver([fault("redis_error")])
+    driver = EngineDriver([fault("redis_error")])
     driver.client(redis_command("PING"))
     driver.client(b"INCR a\r\n")
     assert driver.sent[DOWNSTREAM] == b""
@@ -90,13 +90,13 @@ def test_what_a_client_types() -> None:
 
 
 def test_a_large_value_is_not_held() -> None:
-    driver = Driver([fault("redis_error", match={"command": "get"})])
+    driver = EngineDriver([fault("redis_error", match={"command": "get"})])
     driver.client(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$10000000\r\n" + b"x" * 1000)
     assert driver.sent[UPSTREAM].endswith(b"x" * 1000)
 
 
 def test_messages_of_subscribers_pass_as_they_are() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(redis_command("PING"))
     driver.service(b"+PONG\r\n")
     driver.set_faults(fault("redis_error"))
@@ -112,7 +112,7 @@ def test_no_bytes_do_harm(seed: int) -> None:
     chance = random.Random(seed)
     words = [b"*", b"$", b"3", b"\r\n", b"GET", b"-1", b"99999999", b"?", b"%2", b">1", b"\x00", b"SET"]
     words += [*map(redis_command, ("INFO", "ROLE", "MULTI", "EXEC", "INCR")), b"+OK\r\n", b"=5\r\n"]
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(b"*1\r\n$4\r\nPING\r\n")
     sent = 0
     for _ in range(200):

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos import limits
-from raftchaos.proxy.redis_addresses import RedisRewriter
-from raftchaos.proxy.rewriter import Place
+from raftchaos.proxy.redis_addresses import RedisAddressRewriter
+from raftchaos.proxy.rewriter import HostPort
 from tests.support.protocols.address_rewriting import proxied_address
 from tests.support.protocols.chunking import random_chunks
 from tests.support.protocols.redis_wire import redis_command
@@ -53,7 +53,7 @@ ANNOUNCED: dict[str, Callable[[str, int, int], object]] = {
 def test_announced_addresses_change_and_stored_ones_do_not(seed: int) -> None:
     """Applications store values of every form that an announcement has."""
     chance, complaints = random.Random(seed), []
-    rewriter, version = RedisRewriter(proxied_address, complaints.append), chance.choice((2, 3))
+    rewriter, version = RedisAddressRewriter(proxied_address, complaints.append), chance.choice((2, 3))
     for _ in range(8):
         asked = said = wanted = b""
         for words in chance.choices(list(ANNOUNCED), k=chance.randint(1, 4)):
@@ -67,14 +67,14 @@ def test_announced_addresses_change_and_stored_ones_do_not(seed: int) -> None:
             pushed = b">2\r\n$10\r\ninvalidate\r\n_\r\n" * (version == 3 and chance.random() < 0.3)
             asked, said, wanted = asked + redis_command(*words.split()), said + pushed + true, wanted + pushed + ours
         for piece in random_chunks(asked, chance):
-            rewriter.asked(piece)
-        assert b"".join(map(rewriter.said, random_chunks(said, chance))) == wanted
+            rewriter.on_client_data(piece)
+        assert b"".join(map(rewriter.on_server_data, random_chunks(said, chance))) == wanted
     assert complaints == []
 
 
 def test_a_subscriber_may_ask_on_the_same_connection() -> None:
-    rewriter = RedisRewriter(proxied_address, pytest.fail)
-    rewriter.asked(
+    rewriter = RedisAddressRewriter(proxied_address, pytest.fail)
+    rewriter.on_client_data(
         redis_command("SUBSCRIBE", "+switch-master", "news") + redis_command("SENTINEL", "get-master-addr-by-name", "a")
     )
 
@@ -83,19 +83,19 @@ def test_a_subscriber_may_ask_on_the_same_connection() -> None:
         other = resp(["message", "news", "a 10.0.0.7 7000 10.0.0.7 7001"], 3)
         return b">" + event[1:] + resp([host, str(port)], 3) + b">" + other[1:] + resp(["10.0.0.7", "7000"], 3)
 
-    assert b"".join(map(rewriter.said, random_chunks(told("10.0.0.7", 7000), random.Random(1)))) == told(
+    assert b"".join(map(rewriter.on_server_data, random_chunks(told("10.0.0.7", 7000), random.Random(1)))) == told(
         "proxy.example", 17000
     )
 
 
 def test_an_endless_answer_is_not_held() -> None:
     complaints: list[str] = []
-    rewriter, piece = RedisRewriter(proxied_address, complaints.append), b"x" * 2**20
-    rewriter.asked(redis_command("CLUSTER", "NODES"))
-    got = len(rewriter.said(b"$999999999\r\n"))
+    rewriter, piece = RedisAddressRewriter(proxied_address, complaints.append), b"x" * 2**20
+    rewriter.on_client_data(redis_command("CLUSTER", "NODES"))
+    got = len(rewriter.on_server_data(b"$999999999\r\n"))
     for _ in range(8):
-        got += len(rewriter.said(piece))
-        assert len(rewriter.held) <= limits.PROXY_REWRITTEN
+        got += len(rewriter.on_server_data(piece))
+        assert len(rewriter.buffer) <= limits.MAX_REWRITE_BYTES
     assert got == 12 + 8 * 2**20
     assert "real addresses" in complaints[0]
 
@@ -105,13 +105,13 @@ def test_damaged_bytes_pass_and_break_nothing(seed: int) -> None:
     """Where no address is found, every byte arrives."""
     chance = random.Random(seed)
     for words in chance.choices(list(ANNOUNCED), k=40):
-        moved: list[Place] = []
-        rewriter = RedisRewriter(lambda server, moved=moved: moved.append(server) or server, lambda _: None)
+        moved: list[HostPort] = []
+        rewriter = RedisAddressRewriter(lambda server, moved=moved: moved.append(server) or server, lambda _: None)
         both = [bytearray(redis_command(*words.split())), bytearray(resp(ANNOUNCED[words]("10.0.0.7", 7000, 3), 3) * 2)]
         for data in chance.choices(both, k=3):
             at = chance.randrange(len(data))
             data[at : at + chance.randint(0, 2)] = chance.choice((b"", b"\r\n", b"*9999999999", b"-", b"\xff", b"$"))
         for piece in random_chunks(bytes(both[0]), chance):
-            rewriter.asked(piece)
-        got = b"".join(map(rewriter.said, random_chunks(bytes(both[1]), chance))) + rewriter.release()
+            rewriter.on_client_data(piece)
+        got = b"".join(map(rewriter.on_server_data, random_chunks(bytes(both[1]), chance))) + rewriter.flush()
         assert moved or got == both[1]

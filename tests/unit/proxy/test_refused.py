@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from raftchaos.proxy.refused import Refused, Resets
+from raftchaos.proxy.refused import RefusalEstimator, TcpResetCounter
 
 
 @pytest.mark.parametrize(
@@ -21,30 +21,30 @@ from raftchaos.proxy.refused import Refused, Resets
     ],
 )
 def test_as_many_are_refused_as_usually_come(before: list[int], in_ten_seconds: int) -> None:
-    refused = Refused()
+    refused = RefusalEstimator()
     for came in before:
-        refused.listened(came)
-    assert sum(refused.refused(0, resets=100) for _ in range(10)) == in_ten_seconds
+        refused.record_open_second(came)
+    assert sum(refused.estimate_closed_second(0, resets=100) for _ in range(10)) == in_ten_seconds
 
 
 def test_who_came_before_the_port_was_closed_was_not_refused() -> None:
-    refused = Refused()
-    refused.listened(8)
-    assert [refused.refused(came, resets=100) for came in (5, 0)] == [3, 8]
+    refused = RefusalEstimator()
+    refused.record_open_second(8)
+    assert [refused.estimate_closed_second(came, resets=100) for came in (5, 0)] == [3, 8]
 
 
 def test_who_has_given_up_is_not_refused() -> None:
-    refused = Refused()
-    refused.listened(8)
-    assert [refused.refused(0, most) for most in (100, 2, 0, 0)] == [8, 2, 0, 0]
+    refused = RefusalEstimator()
+    refused.record_open_second(8)
+    assert [refused.estimate_closed_second(0, most) for most in (100, 2, 0, 0)] == [8, 2, 0, 0]
 
 
 def test_the_kernel_counts_whom_it_refuses() -> None:
-    resets = Resets()
+    resets = TcpResetCounter()
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         for _ in range(5):
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(closed.getsockname())
-    resets.made(2)
-    assert resets.more() >= 3, "others may have been refused meanwhile"
+    resets.exclude(2)
+    assert resets.take_new() >= 3, "others may have been refused meanwhile"

@@ -13,13 +13,13 @@ import pytest
 from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.console.sessions import is_ours
+from raftchaos.console.sessions import is_same_user
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.relay import Relay
-from raftchaos.proxy.toxic import Fault
-from raftchaos.subprocesses.starting import event_loop
+from raftchaos.proxy.relay import ProxyConnection
+from raftchaos.proxy.toxic import TrafficFault
+from raftchaos.subprocesses.starting import new_event_loop
 from tests.support.proxy.process_driver import echo
 from tests.support.waiting import finish_closing_after, until
 
@@ -57,7 +57,7 @@ def test_what_strangers_say_through_a_proxy_is_not_said_by_root() -> None:
 
         async def asks(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.read(1)
-            found.set_result(is_ours(writer.get_extra_info("peername"), writer.get_extra_info("sockname")))
+            found.set_result(is_same_user(writer.get_extra_info("peername"), writer.get_extra_info("sockname")))
             writer.close()
 
         service, sock = await asyncio.start_server(asks, "127.0.0.1", 0), listen_on("127.0.0.1:0")
@@ -72,34 +72,34 @@ def test_what_strangers_say_through_a_proxy_is_not_said_by_root() -> None:
         service.close()
         return await found
 
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert not runner.run(finish_closing_after(whose()))
 
 
 def test_a_client_that_is_lost_just_when_the_service_is_reached_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = Relay.made
+    made = ProxyConnection.on_connected
 
-    def made_and_lost(relay: Relay, direction: int) -> None:
+    def made_and_lost(relay: ProxyConnection, direction: int) -> None:
         made(relay, direction)
         if direction == DOWNSTREAM:
-            relay.lost(UPSTREAM)  # what its reset does when the loop has both news in one turn
+            relay.on_disconnected(UPSTREAM)  # what its reset does when the loop has both news in one turn
 
-    monkeypatch.setattr(Relay, "made", made_and_lost)
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    monkeypatch.setattr(ProxyConnection, "on_connected", made_and_lost)
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(finish_closing_after(_open_connections(3))) == 0
 
 
 def test_a_service_that_is_reached_just_as_the_time_for_it_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = Relay.made
+    made = ProxyConnection.on_connected
 
-    def made_late(relay: Relay, direction: int) -> None:
+    def made_late(relay: ProxyConnection, direction: int) -> None:
         made(relay, direction)
         if direction == DOWNSTREAM:
             time.sleep(0.3)  # a busy machine: the end of the time is noticed before the connection is
 
-    monkeypatch.setattr(Relay, "made", made_late)
-    monkeypatch.setattr(limits, "PROXY_CONNECT", 0.2)
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    monkeypatch.setattr(ProxyConnection, "on_connected", made_late)
+    monkeypatch.setattr(limits, "PROXY_CONNECT_TIMEOUT", 0.2)
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(finish_closing_after(_open_connections(3))) == 0
 
 
@@ -118,7 +118,7 @@ async def _answers_after_a_revert(clients: int) -> list[bytes]:
                 writer.write(b"x")
             while plane.stats()["echo"].bytes_down < clients:  # noqa: ASYNC110 - it has come back, and is held
                 await asyncio.sleep(0.01)
-            plane.table.revert("late")
+            plane.fault_table.revert("late")
             return [await reader.read(1) for reader, _ in pairs]
     finally:
         for _, writer in pairs:
@@ -153,19 +153,19 @@ async def _answer_after_a_removal() -> bytes:
 
 
 def test_a_connection_that_outlives_its_proxy_has_no_fault_any_more() -> None:
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(finish_closing_after(_answer_after_a_removal())) == b"x"
 
 
 def test_a_connection_that_fails_when_a_fault_ends_keeps_it_on_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    change, failed = Relay.set_faults, []
+    change, failed = ProxyConnection.set_faults, []
 
-    def fail_once(relay: Relay, faults: Sequence[Fault], now: float) -> None:
+    def fail_once(relay: ProxyConnection, faults: Sequence[TrafficFault], now: float) -> None:
         if not faults and not failed:
             failed.append(relay)
             raise RuntimeError("a defect")
         change(relay, faults, now)
 
-    monkeypatch.setattr(Relay, "set_faults", fail_once)
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    monkeypatch.setattr(ProxyConnection, "set_faults", fail_once)
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(finish_closing_after(_answers_after_a_revert(3))) == [b"", b"x", b"x"]

@@ -14,7 +14,7 @@ from raftchaos.errors import FaultRefused
 from raftchaos.model.parameters import Pulse
 from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.schedule import Schedule, schedule_of
+from raftchaos.proxy.schedule import PulseSchedule, pulse_schedule
 from raftchaos.proxy.table import FaultTable
 from raftchaos.records.record import pack, unpack
 
@@ -26,37 +26,37 @@ PULSE = {"activeSeconds": 2.0, "dormantSeconds": 3.0, "initialDelaySeconds": 1.0
     [(100, False, 101), (101, True, 103), (102.5, True, 103), (103, False, 106), (105.9, False, 106), (106, True, 108)],
 )
 def test_it_comes_and_goes(now: float, on: bool, then: float) -> None:
-    schedule = Schedule(101.0, 2.0, 3.0)
-    assert schedule.on(now) is on
-    assert schedule.next_switch(now) == pytest.approx(then)
+    schedule = PulseSchedule(101.0, 2.0, 3.0)
+    assert schedule.is_on(now) is on
+    assert schedule.next_switch_at(now) == pytest.approx(then)
 
 
 def test_the_next_switch_is_always_later() -> None:
-    schedule = Schedule(0.1, 0.1, 0.2)
+    schedule = PulseSchedule(0.1, 0.1, 0.2)
     now = 0.0
     for _ in range(10_000):
-        later = schedule.next_switch(now)
+        later = schedule.next_switch_at(now)
         assert later > now
         now = later
 
 
 def test_it_begins_after_its_delay() -> None:
-    assert schedule_of(None, 5.0) is None
-    assert schedule_of(convert(PULSE, Pulse), 5.0) == Schedule(6.0, 2.0, 3.0)
+    assert pulse_schedule(None, 5.0) is None
+    assert pulse_schedule(convert(PULSE, Pulse), 5.0) == PulseSchedule(6.0, 2.0, 3.0)
 
 
 def test_a_fault_that_is_off_stays_in_the_table() -> None:
     table = FaultTable(FAULTS, lambda proxy: None)
     spec = FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": PULSE}, 1, 1000.0)
     table.inject(spec, ["web"], 100.0)
-    assert table.faults("web", 100.0) == []
-    assert table.switches(100.0) == {"web": 101.0}
-    (fault,) = table.faults("web", 101.5)
-    assert table.faults("web", 104.0) == []
-    assert table.faults("web", 106.5) == [fault]
+    assert table.faults_on("web", 100.0) == []
+    assert table.next_switches(100.0) == {"web": 101.0}
+    (fault,) = table.faults_on("web", 101.5)
+    assert table.faults_on("web", 104.0) == []
+    assert table.faults_on("web", 106.5) == [fault]
     assert table.keys() == ["r"]
     table.revert("r")
-    assert table.switches(107.0) == {}
+    assert table.next_switches(107.0) == {}
     with pytest.raises(FaultRefused, match="pulse"):
         table.inject(FaultSpec("s", "latency", "web", {"latencyMs": 5.0, "pulse": 1}, 1, 1000.0), ["web"], 100.0)
 
@@ -65,9 +65,9 @@ def test_a_process_that_was_started_amid_a_pulse_goes_on_with_it() -> None:
     table = FaultTable(FAULTS, lambda proxy: None)
     spec = FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": PULSE}, 1, 1000.0, began=100.0)
     assert unpack(pack(spec), FaultSpec) == spec
-    table.replace([spec], ["web"], 104.0)
-    assert table.faults("web", 104.0) == []
-    assert table.switches(104.0) == {"web": 106.0}
+    table.replace_all([spec], ["web"], 104.0)
+    assert table.faults_on("web", 104.0) == []
+    assert table.next_switches(104.0) == {"web": 106.0}
 
 
 class LeapingClock:
@@ -91,9 +91,11 @@ async def test_a_switch_between_two_looks_at_the_clock_is_not_passed_over() -> N
     listener = listen_on("127.0.0.1:0")
     await plane.add_proxy(ProxySpec("web", "127.0.0.1:0", "127.0.0.1:9"), listener)
     pulse = {"activeSeconds": 2.0, "dormantSeconds": 3.0, "initialDelaySeconds": 0.0}
-    plane.table.inject(FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": pulse}, 1, 1000.0), ["web"], 100.0)
+    plane.fault_table.inject(
+        FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": pulse}, 1, 1000.0), ["web"], 100.0
+    )
     clock.now, clock.leap = 101.985, 0.01  # it is looked at before the switch at 102 and, the next time, after it
-    plane._faults_changed("web")
+    plane._on_faults_changed("web")
     assert plane.proxies["web"].faults
     assert plane._pulse_timers["web"].when() - asyncio.get_running_loop().time() < 0.5
     await plane.stop()

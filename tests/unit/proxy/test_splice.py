@@ -17,9 +17,9 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.engine_driver import Driver, fault
-from tests.support.proxy.process_driver import boot, listener, request
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.proxy.process_driver import boot_time, listener, request
 from tests.support.waiting import until
 
 BLOCK = random.Random(1).randbytes(1 << 20)
@@ -35,33 +35,33 @@ def sha256(blocks: int) -> str:
 
 
 def test_the_bytes_of_a_body_may_pass_unseen_but_for_its_last() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(request("PUT", "/", Content_Length="1000"))
-    assert driver.engine.untouched(UPSTREAM) == 999
-    assert driver.engine.untouched(DOWNSTREAM) == 0, "nothing is known of the response yet"
-    driver.engine.passed(UPSTREAM, 900)
+    assert driver.engine.spliceable_bytes(UPSTREAM) == 999
+    assert driver.engine.spliceable_bytes(DOWNSTREAM) == 0, "nothing is known of the response yet"
+    driver.engine.on_spliced(UPSTREAM, 900)
     driver.client(b"x" * 100)
     driver.service(b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n")
-    assert driver.engine.untouched(UPSTREAM) == 0, "the next request is looked at"
-    driver.engine.passed(DOWNSTREAM, 49)
+    assert driver.engine.spliceable_bytes(UPSTREAM) == 0, "the next request is looked at"
+    driver.engine.on_spliced(DOWNSTREAM, 49)
     driver.service(b"y")
-    driver.run(driver.engine.set_faults([fault("http_error", statusCode=503)], driver.now))
+    driver.execute(driver.engine.set_faults([fault("http_error", statusCode=503)], driver.now))
     driver.client(request("GET", "/"))
     assert b" 503 " in driver.sent[DOWNSTREAM], "a fault finds the next request"
 
 
 def test_what_is_followed_or_under_a_fault_does_not_pass_unseen() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(request("GET", "/"))
     driver.service(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\nxx")
-    assert driver.engine.untouched(DOWNSTREAM) == 0
-    other = Driver()
+    assert driver.engine.spliceable_bytes(DOWNSTREAM) == 0
+    other = EngineDriver()
     other.service(b"\x00" * 100)
-    assert other.engine.untouched(DOWNSTREAM) > limits.PROXY_SPLICE_LEAST, "it is not HTTP"
-    other.run(other.engine.set_faults([fault("bandwidth", kilobytesPerSecond=1)], other.now))
-    assert other.engine.untouched(DOWNSTREAM) == 0
-    other.run(other.engine.set_faults([], other.now))
-    assert other.engine.untouched(DOWNSTREAM) > 0
+    assert other.engine.spliceable_bytes(DOWNSTREAM) > limits.MIN_SPLICE_BYTES, "it is not HTTP"
+    other.execute(other.engine.set_faults([fault("bandwidth", kilobytesPerSecond=1)], other.now))
+    assert other.engine.spliceable_bytes(DOWNSTREAM) == 0
+    other.execute(other.engine.set_faults([], other.now))
+    assert other.engine.spliceable_bytes(DOWNSTREAM) > 0
 
 
 class Bulk:
@@ -120,7 +120,7 @@ async def digest_of(
 class Stage:
     """A bulk service behind a proxy process."""
 
-    def __init__(self, process: ProxyProcess, service: Bulk, port: int) -> None:
+    def __init__(self, process: ProxySupervisor, service: Bulk, port: int) -> None:
         self.process, self.service, self.port = process, service, port
         self.writers: list[asyncio.StreamWriter] = []
 
@@ -143,7 +143,7 @@ class Stage:
 
 
 @pytest.fixture
-async def stage(process: ProxyProcess) -> AsyncIterator[Stage]:
+async def stage(process: ProxySupervisor) -> AsyncIterator[Stage]:
     service = Bulk()
     server = await asyncio.start_server(service.serve, "127.0.0.1", 0)
     with listener() as sock:
@@ -171,7 +171,7 @@ async def test_a_long_response_comes_whole_and_the_next_request_is_known(stage: 
         assert await digest_of(reader, LONG << 20, look) == sha256(LONG)
         assert seen >= 2, "the kernel moved it"
         assert await stage.counted() == len(head) + (LONG << 20)
-        await stage.process.inject(FaultSpec("run", "http_error", "bulk", {"statusCode": 503}, 1, boot() + 60))
+        await stage.process.inject(FaultSpec("run", "http_error", "bulk", {"statusCode": 503}, 1, boot_time() + 60))
         writer.write(request("GET", "/1"))
         assert b" 503 " in await reader.readuntil(b"\r\n\r\n")
         writer.close()
@@ -222,7 +222,7 @@ async def test_a_fault_that_begins_and_ends_amid_bulk_changes_no_byte(stage: Sta
         await reader.readuntil(b"\r\n\r\n")
         reading = asyncio.create_task(digest_of(reader, 400 << 20))
         await until(lambda: stage.pipes() > before)
-        await stage.process.inject(FaultSpec("run", "latency", "bulk", {"latencyMs": 20}, 1, boot() + 60))
+        await stage.process.inject(FaultSpec("run", "latency", "bulk", {"latencyMs": 20}, 1, boot_time() + 60))
         assert stage.pipes() == before, "it was caught at once"
         assert not reading.done()
         effect = await stage.process.revert("run")
@@ -239,7 +239,7 @@ async def test_a_reset_amid_bulk_bites_at_once(stage: Stage) -> None:
         reading = asyncio.create_task(digest_of(reader, 100000 << 20))
         await until(lambda: stage.pipes() > before)
         began = time.monotonic()
-        await stage.process.inject(FaultSpec("run", "reset_peer", "bulk", {}, 1, boot() + 60))
+        await stage.process.inject(FaultSpec("run", "reset_peer", "bulk", {}, 1, boot_time() + 60))
         with pytest.raises(ConnectionResetError):
             await reading
         assert time.monotonic() - began < 0.3
@@ -255,10 +255,12 @@ async def test_a_bandwidth_limit_bites_amid_bulk(stage: Stage) -> None:
         writer.write(request("GET", "/100000"))
         reading = asyncio.create_task(digest_of(reader, 100000 << 20))
         await until(lambda: stage.pipes() > before)
-        await stage.process.inject(FaultSpec("run", "bandwidth", "bulk", {"kilobytesPerSecond": 100}, 1, boot() + 60))
+        await stage.process.inject(
+            FaultSpec("run", "bandwidth", "bulk", {"kilobytesPerSecond": 100}, 1, boot_time() + 60)
+        )
         counted = await stage.counted()
         await asyncio.sleep(0.3)
-        assert await stage.counted() - counted < limits.PROXY_BUFFER * 3, "what is taken from the service"
+        assert await stage.counted() - counted < limits.PROXY_BUFFER_BYTES * 3, "what is taken from the service"
         reading.cancel()
         writer.transport.abort()
         await stage.service.broken.wait()
@@ -286,7 +288,7 @@ async def test_a_connection_that_breaks_amid_bulk_breaks_on_the_other_side(stage
         writer.close()
 
 
-async def test_an_end_amid_bulk_is_passed_on_and_the_other_half_stays_open(process: ProxyProcess) -> None:
+async def test_an_end_amid_bulk_is_passed_on_and_the_other_half_stays_open(process: ProxySupervisor) -> None:
     """Bytes of no known protocol, and a service that answers only when it has read all."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

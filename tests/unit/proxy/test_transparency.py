@@ -10,13 +10,13 @@ import pytest
 from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.model.described import unfollowed
+from raftchaos.model.described import describe_missed_traffic
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.heads import TooLong, Unclear, UnclearLines
-from raftchaos.proxy.http1_messages import OTHER
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.engine_driver import Driver, fault
-from tests.support.proxy.process_driver import World, listener
+from raftchaos.proxy.heads import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
+from raftchaos.proxy.http1_messages import UNFOLLOWED_OTHER
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 ORDERS = b"GET /orders HTTP/1.1\r\nHost: shop\r\n\r\n"
@@ -122,7 +122,7 @@ def test_what_could_be_part_of_an_unclear_message_is_never_taken_away(size: int)
     for name, shape in UNCLEAR.items():
         sent = shape + ORDERS
         kinds = {"http_error": {}, "http_modify": {"direction": "upstream"}}
-        driver = Driver([fault(kind, match={"path": "/orders"}, **more) for kind, more in kinds.items()])
+        driver = EngineDriver([fault(kind, match={"path": "/orders"}, **more) for kind, more in kinds.items()])
         for start in range(0, len(sent), size):
             driver.client(sent[start : start + size])
         assert driver.sent == [sent, b""], name
@@ -131,7 +131,7 @@ def test_what_could_be_part_of_an_unclear_message_is_never_taken_away(size: int)
 
 @pytest.mark.parametrize("shape", ["line feeds alone", "blank line of line feeds"])
 def test_a_request_is_not_answered_if_more_may_belong_to_it(shape: str) -> None:
-    driver = Driver([fault("http_error")])
+    driver = EngineDriver([fault("http_error")])
     driver.client(UNCLEAR[shape] + ORDERS)
     assert driver.sent == [UNCLEAR[shape] + ORDERS, b""]
 
@@ -140,7 +140,7 @@ def test_a_request_is_not_answered_if_more_may_belong_to_it(shape: str) -> None:
 def test_requests_after_any_clear_one_are_hit(size: int) -> None:
     for name, shape in CLEAR.items():
         error = fault("http_error", match={"path": "/orders"}, statusCode=503)
-        driver = Driver([error])
+        driver = EngineDriver([error])
         sent = shape + ORDERS
         for start in range(0, len(sent), max(size, len(shape) // 100)):
             driver.client(sent[start : start + max(size, len(shape) // 100)])
@@ -169,7 +169,7 @@ def test_requests_after_any_clear_one_are_hit(size: int) -> None:
 @pytest.mark.parametrize("cut", [True, False])
 def test_requests_after_any_response_are_hit(reply: bytes, cut: bool) -> None:
     change = fault("http_modify", match={"path": "/else"}, setHeaders={"A": "b"})
-    driver = Driver([fault("http_error", match={"path": "/orders"}, statusCode=503), change])
+    driver = EngineDriver([fault("http_error", match={"path": "/orders"}, statusCode=503), change])
     driver.client(head(first=b"GET /a HTTP/1.1"))
     for part in [reply[:40], reply[40:]] if cut else [reply]:
         driver.service(part)
@@ -181,7 +181,7 @@ def test_requests_after_any_response_are_hit(reply: bytes, cut: bool) -> None:
 def test_a_request_that_ends_its_lines_with_line_feeds_is_answered() -> None:
     health = b"GET /health HTTP/1.0\n\n"
     error = fault("http_error", match={"path": "/orders"}, statusCode=503)
-    driver = Driver([error])
+    driver = EngineDriver([error])
     driver.client(health)
     assert driver.sent[UPSTREAM] == health
     driver.service(OK)
@@ -193,7 +193,7 @@ def test_a_request_that_ends_its_lines_with_line_feeds_is_answered() -> None:
 def test_what_only_some_take_is_not_changed_and_counted() -> None:
     for direction, touched in (("upstream", UPSTREAM), ("downstream", DOWNSTREAM)):
         change = fault("http_modify", direction=direction, setHeaders={"A": "b"})
-        driver = Driver([change])
+        driver = EngineDriver([change])
         sent = [b"GET / HTTP/1.1\nHost: shop\n\n", b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok"]
         driver.client(sent[UPSTREAM])
         driver.service(sent[DOWNSTREAM])
@@ -204,7 +204,7 @@ def test_what_only_some_take_is_not_changed_and_counted() -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_what_comes_after_a_refused_expectation_may_be_a_body_or_a_request(on: bool) -> None:
     error = fault("http_error", match={"path": "/orders"})
-    driver = Driver([error] if on else [])
+    driver = EngineDriver([error] if on else [])
     driver.client(head(SIX, b"Expect: 100-continue"))
     driver.service(b"HTTP/1.1 417 Expectation Failed\r\nContent-Length: 0\r\n\r\n")
     driver.set_faults(error)
@@ -224,7 +224,7 @@ SENDERS = {
 @pytest.mark.parametrize("size", [1 << 20, 7])
 def test_requests_are_hit_behind_a_balancer_that_says_who_its_client_is(sender: str, size: int) -> None:
     """HAProxy's PROXY protocol, before the first request."""
-    driver = Driver([fault("http_error", match={"path": "/orders"})])
+    driver = EngineDriver([fault("http_error", match={"path": "/orders"})])
     sent = SENDERS[sender] + head(first=b"GET /a HTTP/1.1")
     for start in range(0, len(sent), size):
         driver.client(sent[start : start + size])
@@ -235,14 +235,14 @@ def test_requests_are_hit_behind_a_balancer_that_says_who_its_client_is(sender: 
 
 
 def test_another_protocol_that_waits_for_an_answer_to_a_word_gets_it() -> None:
-    driver = Driver([fault("http_error")])
+    driver = EngineDriver([fault("http_error")])
     driver.client(b"RUOK")
     assert driver.sent[UPSTREAM] == b"RUOK"
 
 
 def test_requests_that_are_not_followed_are_counted_with_the_reason() -> None:
     error = fault("http_error", match={"path": "/orders"})
-    driver = Driver([error])
+    driver = EngineDriver([error])
     driver.client(UNCLEAR["length, chunks"])
     driver.service(OK)
     for _ in range(3):
@@ -256,9 +256,14 @@ def test_requests_that_are_not_followed_are_counted_with_the_reason() -> None:
 
 
 def test_a_run_keeps_each_reason() -> None:
-    for reason in (Unclear.why, UnclearLines.why, TooLong.why, OTHER):
-        assert len(reason) <= limits.EFFECT_NAME, "it would be dropped without a word"
-        assert unfollowed({reason: 3}).startswith("not followed: 3 requests after ")
+    for reason in (
+        AmbiguousLengthError.counter,
+        AmbiguousLineEndingError.counter,
+        HeadTooLongError.counter,
+        UNFOLLOWED_OTHER,
+    ):
+        assert len(reason) <= limits.MAX_EFFECT_NAME_LENGTH, "it would be dropped without a word"
+        assert describe_missed_traffic({reason: 3}).startswith("not followed: 3 requests after ")
 
 
 @pytest.mark.parametrize(
@@ -266,7 +271,7 @@ def test_a_run_keeps_each_reason() -> None:
 )
 def test_a_long_run_of_blanks_costs_no_more_than_other_bytes(line: bytes) -> None:
     """A pattern that tries each of them anew would take minutes."""
-    driver = Driver([fault("http_error", match={"header": {"a": "b"}})])
+    driver = EngineDriver([fault("http_error", match={"header": {"a": "b"}})])
     sent = line % (b" " * 200_000) + b"\r\n\r\n"
     driver.client(sent)
     assert driver.sent[UPSTREAM] == sent
@@ -279,10 +284,13 @@ async def test_every_shape_reaches_a_real_service_as_it_was_sent(tmp_path: Path)
         await seen.put(await reader.read())
         writer.close()
 
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "log")
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "log")
     await process.start()
     try:
-        async with World.open(process) as world, await asyncio.start_server(record, "127.0.0.1", 0) as server:
+        async with (
+            ProxyProcessDriver.open(process) as world,
+            await asyncio.start_server(record, "127.0.0.1", 0) as server,
+        ):
             sock = listener()
             own, service = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, server.sockets[0]))
             await process.add_proxy(ProxySpec("recorded", own, service), sock)

@@ -5,41 +5,41 @@ from __future__ import annotations
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import Cell, Waiting, totals
-from raftchaos.core.measures.histogram import ACCURACY
+from raftchaos.core.measures.cells import PendingRequests, TrafficBucket, decode_totals
+from raftchaos.core.measures.histogram import RELATIVE_ERROR
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
 ANSWER = b"$1\r\nb\r\n"
 TLS = b"\x16\x03\x01\x00\x05hello"
-LATE = int(limits.REQUEST_LATE)
+LATE = int(limits.LATE_REQUEST_SECONDS)
 
 
-def exchange(driver: Driver, seconds: float = 0.001) -> None:
+def exchange(driver: EngineDriver, seconds: float = 0.001) -> None:
     driver.client(GET)
     driver.advance(seconds)
     driver.service(ANSWER)
 
 
-def second(driver: Driver) -> Cell:
+def second(driver: EngineDriver) -> TrafficBucket:
     driver.advance(1.0)
     return driver.cell()
 
 
-def ends(driver: Driver, seconds: int = 1) -> list[tuple[int, int]]:
+def ends(driver: EngineDriver, seconds: int = 1) -> list[tuple[int, int]]:
     """Requests of one second after another, and those of them that failed."""
-    return [totals(second(driver).encode())[:2] for _ in range(seconds)]
+    return [decode_totals(second(driver).encode())[:2] for _ in range(seconds)]
 
 
-def waits(driver: Driver, seconds: int = LATE) -> Waiting:
+def waits(driver: EngineDriver, seconds: int = LATE) -> PendingRequests:
     """Who waits at the end of some seconds."""
     return [second(driver).waiting for _ in range(seconds)][-1]
 
 
 @pytest.mark.parametrize("faults", [[], [fault("latency", latencyMs=400)]], ids=["alone", "delayed"])
 def test_an_exchange_takes_until_the_client_has_the_first_bytes_of_its_answer(faults: list[object]) -> None:
-    driver = Driver(faults)  # type: ignore[arg-type]
+    driver = EngineDriver(faults)  # type: ignore[arg-type]
     for _ in range(3):
         driver.client(GET)
         driver.advance(0.2)
@@ -52,64 +52,64 @@ def test_an_exchange_takes_until_the_client_has_the_first_bytes_of_its_answer(fa
     assert cell.counts["protocol"] == {"tcp": (3, 0)}
     assert "status" not in cell.counts
     expected = 600 if faults else 200
-    assert cell.proxies["p"].latencies.quantile(1.0) == pytest.approx(expected, rel=2 * ACCURACY)
+    assert cell.proxies["p"].latencies.quantile(1.0) == pytest.approx(expected, rel=2 * RELATIVE_ERROR)
     assert cell.latencies["TCP p"].count == cell.latencies[""].count == 3
 
 
 def test_who_waits_on_a_kept_connection_is_seen_also_if_others_ask_on_it_meanwhile() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     exchange(driver)
-    assert waits(driver) == Waiting(), "nobody has asked anything"
+    assert waits(driver) == PendingRequests(), "nobody has asked anything"
     seconds = []
     for _ in range(LATE):
         driver.client(GET)
         seconds.append(second(driver).waiting)
-    assert seconds[0] == Waiting(1, 1.0)
-    assert seconds[-1] == Waiting(1, limits.REQUEST_LATE)
+    assert seconds[0] == PendingRequests(1, 1.0)
+    assert seconds[-1] == PendingRequests(1, limits.LATE_REQUEST_SECONDS)
     driver.service(ANSWER)
-    assert second(driver).waiting == Waiting()
+    assert second(driver).waiting == PendingRequests()
 
 
 @pytest.mark.parametrize("size", [4 * 1024, 64 * 1024])
 def test_who_uploads_does_not_wait(size: int) -> None:
-    driver = Driver()
+    driver = EngineDriver()
     exchange(driver)
     for _ in range(2 * LATE):
         driver.client(b"x" * size)
-        assert second(driver).waiting.oldest < limits.REQUEST_LATE
+        assert second(driver).waiting.oldest < limits.LATE_REQUEST_SECONDS
     driver.passing.catch_up()
     for _ in range(2 * LATE):
-        driver.engine.passed(UPSTREAM, 1 << 20)  # in the kernel
-        assert second(driver).waiting.oldest < limits.REQUEST_LATE
-    assert waits(driver).oldest >= limits.REQUEST_LATE
+        driver.engine.on_spliced(UPSTREAM, 1 << 20)  # in the kernel
+        assert second(driver).waiting.oldest < limits.LATE_REQUEST_SECONDS
+    assert waits(driver).oldest >= limits.LATE_REQUEST_SECONDS
 
 
 def test_a_service_that_greets_may_be_silent_later_but_not_at_first() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.service(b"220 mail ready\r\n")
     assert ends(driver) == [(0, 0)]
-    assert waits(driver) == Waiting()
-    new = Driver(folding=driver.folding)
+    assert waits(driver) == PendingRequests()
+    new = EngineDriver(folding=driver.folding)
     new.advance(0.05)
     new.service(b"220 mail ready\r\n")
     assert ends(new) == [(1, 0)]
-    hangs = Driver(folding=driver.folding)
-    assert waits(hangs) == Waiting(1, limits.REQUEST_LATE)
+    hangs = EngineDriver(folding=driver.folding)
+    assert waits(hangs) == PendingRequests(1, limits.LATE_REQUEST_SECONDS)
     hangs.eof(UPSTREAM)
     assert sum(bad for _, bad in ends(hangs, 3)) == 1
-    web = Driver(folding=driver.folding)  # the same port serves something else now
+    web = EngineDriver(folding=driver.folding)  # the same port serves something else now
     web.client(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
     web.service(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-    idle = Driver(folding=driver.folding)
-    assert waits(web) == Waiting()
-    assert waits(idle) == Waiting()
+    idle = EngineDriver(folding=driver.folding)
+    assert waits(web) == PendingRequests()
+    assert waits(idle) == PendingRequests()
 
 
 def test_who_gets_no_answer_has_failed_and_who_says_goodbye_has_not() -> None:
-    folding = Driver().folding
+    folding = EngineDriver().folding
 
-    def asked() -> Driver:
-        driver = Driver(folding=folding)
+    def asked() -> EngineDriver:
+        driver = EngineDriver(folding=folding)
         exchange(driver)
         ends(driver)
         driver.client(GET)
@@ -124,7 +124,7 @@ def test_who_gets_no_answer_has_failed_and_who_says_goodbye_has_not() -> None:
     hung_up.eof(UPSTREAM)
     assert ends(hung_up) == [(1, 1)]
     broken = asked()
-    broken.run(broken.engine.failed(DOWNSTREAM, broken.now))
+    broken.execute(broken.engine.on_error(DOWNSTREAM, broken.now))
     assert ends(broken) == [(1, 1)]
     gives_up = asked()
     gives_up.advance(0.2)
@@ -137,7 +137,7 @@ def test_who_gets_no_answer_has_failed_and_who_says_goodbye_has_not() -> None:
 
 
 def test_a_late_answer_that_a_fault_delays_counts_though_the_service_hangs_up_behind_it() -> None:
-    driver = Driver([fault("latency", latencyMs=400)])
+    driver = EngineDriver([fault("latency", latencyMs=400)])
     driver.client(GET)
     driver.service(ANSWER)
     driver.eof(DOWNSTREAM)
@@ -157,14 +157,14 @@ def test_a_late_answer_that_a_fault_delays_counts_though_the_service_hangs_up_be
 )
 def test_clients_whose_last_word_needs_no_answer_do_not_wait(greeting: bytes, first: bytes) -> None:
     """Who confirms what a broker sent hears nothing until there is more; what TLS carries nobody knows."""
-    driver = Driver()
+    driver = EngineDriver()
     if greeting:
         driver.service(greeting)
     driver.client(first)
     driver.service(b"\0welcome")
     assert ends(driver) == [(1, 0)]
     driver.client(b"\1confirmed")
-    assert waits(driver) == Waiting()
+    assert waits(driver) == PendingRequests()
     driver.service(b"\2more")
     assert ends(driver) == [(0, 0)]
 
@@ -182,26 +182,26 @@ def test_clients_whose_last_word_needs_no_answer_do_not_wait(greeting: bytes, fi
     ],
 )
 def test_what_needs_no_answer_is_not_counted(asks: bytes) -> None:
-    driver = Driver()
+    driver = EngineDriver()
     exchange(driver)
     ends(driver)
     driver.client(asks)
-    assert waits(driver) == Waiting()
+    assert waits(driver) == PendingRequests()
     driver.service(ANSWER)
     assert ends(driver) == [(0, 0)]
     driver.client(asks)
-    assert waits(driver) == Waiting()
+    assert waits(driver) == PendingRequests()
     exchange(driver, 0.2)
-    assert driver.cell().proxies["p"].latencies.quantile(1.0) == pytest.approx(200, rel=2 * ACCURACY)
+    assert driver.cell().proxies["p"].latencies.quantile(1.0) == pytest.approx(200, rel=2 * RELATIVE_ERROR)
     driver.client(asks)
     driver.eof(DOWNSTREAM)
     assert ends(driver) == [(0, 0)]
 
 
 def test_a_service_that_only_listens_never_hangs() -> None:
-    driver = Driver()
+    driver = EngineDriver()
     driver.client(b"\0a line for a log")
-    assert waits(driver) == Waiting()
+    assert waits(driver) == PendingRequests()
     driver.eof(UPSTREAM)
     driver.eof(DOWNSTREAM)
     assert ends(driver) == [(0, 0)]
@@ -222,7 +222,7 @@ def test_a_service_that_only_listens_never_hangs() -> None:
     ],
 )
 def test_a_database_that_says_it_cannot_serve_has_failed(answer: bytes, failed: bool) -> None:
-    driver = Driver([])
+    driver = EngineDriver([])
     driver.client(GET)
     driver.service(answer)
     assert ends(driver) == [(1, failed)]
@@ -230,6 +230,6 @@ def test_a_database_that_says_it_cannot_serve_has_failed(answer: bytes, failed: 
 
 @pytest.mark.parametrize("error", ["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy"])
 def test_so_has_one_for_which_a_fault_says_that(error: str) -> None:
-    driver = Driver([fault("redis_error", error=error)])
+    driver = EngineDriver([fault("redis_error", error=error)])
     driver.client(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n")
     assert ends(driver) == [(1, 1)]

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftchaos.proxy.upstream import connect
-from raftchaos.subprocesses.starting import event_loop
+from raftchaos.subprocesses.starting import new_event_loop
 from tests.support.waiting import finish_closing_after
 
 
@@ -73,12 +73,12 @@ def test_the_next_address_is_tried_when_the_first_is_silent_or_refuses(host, sil
             await connect(lambda: protocol, [*first, (family, socket.SOCK_STREAM, 6, "", address)])
         return protocol.address, address[:2]
 
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         found, expected = runner.run(finish_closing_after(reached()))
     assert found == expected
 
 
-@pytest.mark.parametrize("new_loop", [event_loop, asyncio.new_event_loop])
+@pytest.mark.parametrize("new_loop", [new_event_loop, asyncio.new_event_loop])
 def test_a_connection_to_one_of_several_addresses_lives_on_with_either_loop(new_loop, refusing) -> None:
     async def told() -> bytes | None:
         heard: asyncio.Queue[bytes | None] = asyncio.Queue()
@@ -95,7 +95,7 @@ def test_a_connection_to_one_of_several_addresses_lives_on_with_either_loop(new_
 
 def test_a_service_that_nobody_is_reports_the_reason(refusing) -> None:
     address = (socket.AF_INET, socket.SOCK_STREAM, 6, "", refusing)
-    with asyncio.Runner(loop_factory=event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
         for addresses in ([address], [address, address]):
             with pytest.raises(ConnectionRefusedError):
                 runner.run(finish_closing_after(connect(Reached, addresses)))

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close
-from tests.support.protocols.http_wire import cuts
-from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.protocols.http_wire import split_at
+from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 UPGRADE = request(
@@ -56,9 +56,9 @@ def frames(data: bytes) -> list[tuple[int, bytes]]:
     return found
 
 
-def opened(*faults: Any, before: bool = True) -> Driver:
+def opened(*faults: Any, before: bool = True) -> EngineDriver:
     """A connection after its upgrade; `before`: the faults were on already."""
-    driver = Driver(faults if before else ())
+    driver = EngineDriver(faults if before else ())
     driver.client(UPGRADE)
     driver.service(SWITCHED)
     if not before:
@@ -84,7 +84,7 @@ def test_messages_are_dropped_whole(before: bool) -> None:
 
 
 def test_a_connection_without_compression_is_asked_for() -> None:
-    driver = Driver([fault("websocket")])
+    driver = EngineDriver([fault("websocket")])
     driver.client(UPGRADE)
     assert b"permessage-deflate" not in driver.sent[UPSTREAM]
     assert b"Upgrade: websocket" in driver.sent[UPSTREAM]
@@ -159,7 +159,7 @@ def test_only_the_connections_that_match_are_touched() -> None:
 
 def test_what_the_client_sends_behind_its_request_is_not_lost() -> None:
     for kind in ([], [fault("websocket", direction="upstream", probability=1.0)]):
-        driver = Driver(kind)
+        driver = EngineDriver(kind)
         driver.client(UPGRADE + frame(b"early", masked=True)[:3])
         driver.service(SWITCHED + frame(b"welcome"))
         driver.client(frame(b"early", masked=True)[3:] + frame(b"", PING, masked=True))
@@ -169,7 +169,7 @@ def test_what_the_client_sends_behind_its_request_is_not_lost() -> None:
 
 
 def test_another_protocol_that_needs_more_before_it_answers_gets_it() -> None:
-    driver = Driver([fault("websocket", match={"path": "/other"})])
+    driver = EngineDriver([fault("websocket", match={"path": "/other"})])
     asked = request("GET", "/", Connection="Upgrade", Upgrade="raw") + b"\0more"
     driver.client(asked)
     assert driver.sent[UPSTREAM] == asked
@@ -187,7 +187,7 @@ def test_a_fault_that_comes_and_goes_leaves_whole_frames(messages, places, seed)
     driver = opened(drop, before=False)
     sent = [frame(json.dumps([n, "x" * size]).encode(), TEXT if text else 2, last=whole)
             for n, (text, size, whole) in enumerate(messages)]  # fmt: skip
-    for piece in cuts(b"".join(sent), places):
+    for piece in split_at(b"".join(sent), places):
         driver.set_faults(*([drop] if chance.random() < 0.5 else []))
         driver.service(piece)
     driver.set_faults()

@@ -5,13 +5,13 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from raftchaos.core.measures.histogram import LogHistogram, bucket_of
+from raftchaos.core.measures.histogram import LogHistogram, bucket_index
 from raftchaos.core.measures.operations import Operation
-from raftchaos.core.task_operations import TaskOperations, of_all_nodes
+from raftchaos.core.task_operations import TaskOperations, merge_operations
 
 
 def test_the_time_between_two_faults_belongs_to_the_faults() -> None:
-    second = [Operation("db", "GET", 10, 1, LogHistogram({bucket_of(5): 9}))]
+    second = [Operation("db", "GET", 10, 1, LogHistogram({bucket_index(5): 9}))]
     runs: list[Any] = [
         SimpleNamespace(active_ms=2_500, ended_ms=4_000),
         SimpleNamespace(active_ms=6_000, ended_ms=7_200),
@@ -19,7 +19,7 @@ def test_the_time_between_two_faults_belongs_to_the_faults() -> None:
     sums = TaskOperations([second] * 3)
     for at in range(9):
         sums.add(second, 1000 * at, runs)
-    found = of_all_nodes([*sums.seen(), *sums.seen()])
+    found = merge_operations([*sums.to_records(), *sums.to_records()])
     assert {phase: (one.requests, one.failed, round(one.p50 or 0)) for phase, (one,) in found.items()} == {
         "before": (100, 10, 5),
         "faults": (120, 12, 5),

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.core.measures.cells import REQUEST, Cell, Waiting
-from raftchaos.core.task_records import BEFORE, LONGEST, AskedFor, Second, Spans, clients, record
+from raftchaos.core.measures.cells import REQUEST, PendingRequests, TrafficBucket
+from raftchaos.core.task_records import (
+    BASELINE_SECONDS,
+    MAX_RECORDED_SECONDS,
+    SpanGrid,
+    TaskWithRuns,
+    TrafficSecond,
+    build_record,
+    merge_traffic,
+)
 from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import UnexpectedStatus
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.report.words import of_phase
+from raftchaos.report.words import phase_cells
 from tests.support.probe_results import RESOLVER_DOWN
 from tests.support.report import experiment_reports
 from tests.support.report.experiment_reports import START_MS
@@ -18,8 +26,8 @@ from tests.support.report.experiment_reports import START_MS
 
 def test_the_requests_of_all_nodes_are_added_up() -> None:
     one, two = (
-        experiment_reports.failed().traffic,
-        experiment_reports.passed().traffic,
+        experiment_reports.failed_report().traffic,
+        experiment_reports.passed_report().traffic,
     )  # node-2 is missing in the first
     assert 40 < one.phases["before"].requests / one.phases["before"].seconds < 60
     assert 90 < two.phases["before"].requests / two.phases["before"].seconds < 110
@@ -27,7 +35,7 @@ def test_the_requests_of_all_nodes_are_added_up() -> None:
 
 
 def test_faults_show_in_the_seconds_in_which_they_were_on() -> None:
-    report = experiment_reports.failed()
+    report = experiment_reports.failed_report()
     slow = [place for place, value in enumerate(report.traffic.p50) if value is not None and value > 200]
     seconds = [(report.start_ms + place * report.step_ms - START_MS) // 1000 for place in slow]
     assert seconds == list(range(30))
@@ -36,7 +44,7 @@ def test_faults_show_in_the_seconds_in_which_they_were_on() -> None:
 
 
 def test_a_probe_is_bad_unknown_or_as_expected() -> None:
-    report = experiment_reports.failed()
+    report = experiment_reports.failed_report()
     traffic, http = report.probes
     first = (START_MS - report.start_ms) // 1000
     assert ProbeState.BAD not in traffic.states[: first + 30]
@@ -51,18 +59,18 @@ def test_a_probe_is_bad_unknown_or_as_expected() -> None:
 
 
 def test_the_time_to_detect_begins_with_the_fault() -> None:
-    traffic, http = experiment_reports.failed().probes
+    traffic, http = experiment_reports.failed_report().probes
     assert (traffic.detected_ms, http.detected_ms) == (None, 34_980)
 
 
 def test_nodes_that_have_told_nothing_are_named() -> None:
-    report = experiment_reports.failed()
+    report = experiment_reports.failed_report()
     assert [node.name for node in report.nodes] == ["node-1", "node-3"]
     assert [(node.name, node.reason) for node in report.missing] == [("node-2", "it did not answer within 8 s")]
 
 
 def test_without_any_record_the_report_has_what_the_cluster_keeps() -> None:
-    report = experiment_reports.forgotten()
+    report = experiment_reports.report_without_records()
     assert report.task.verdict == "passed"
     assert report.experiment is None
     assert {node.name for node in report.missing} == {"node-1", "node-2"}
@@ -75,7 +83,7 @@ def test_a_report_has_no_secrets() -> None:
         "body": "pin=1",
         "method": "POST",
     }
-    report = experiment_reports.passed_with(ResolvedProbe("secret", "http", said, {}))
+    report = experiment_reports.passed_report_with(ResolvedProbe("secret", "http", said, {}))
     assert report.experiment is not None
     assert report.experiment.steady_state[0].parameters == {
         "url": "http://(hidden)@shop:80/a@b?(hidden)",
@@ -91,7 +99,7 @@ def test_a_record_has_no_secrets_of_loads() -> None:
     )
     task = experiment_reports.task("loaded")
     wanted = replace(task.orchestration, load=(ResolvedLoad("shoppers", sends),))
-    asked = record("n", "1", AskedFor(replace(task, orchestration=wanted), ()), START_MS, (), ()).asked
+    asked = build_record("n", "1", TaskWithRuns(replace(task, orchestration=wanted), ()), START_MS, (), ()).asked
     assert asked is not None
     (load,) = asked.task.orchestration.load
     assert (load.sends.url, load.sends.headers) == ("http://(hidden)@shop/", {"Cookie": "(hidden)"})
@@ -101,14 +109,16 @@ def test_a_record_has_no_secrets_of_loads() -> None:
 def _seen(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:
     """What a report has of seconds with so many requests and failures, and the age of the oldest open request."""
     task = experiment_reports.task("waits")
-    asked, ended_ms = AskedFor(task, ()), START_MS + 1000 * len(seconds)
+    asked, ended_ms = TaskWithRuns(task, ()), START_MS + 1000 * len(seconds)
     cells = [
-        Cell(0, counts={"type": {REQUEST: (requests, failed)}}, waiting=Waiting(int(oldest >= 5), oldest)).encode()
+        TrafficBucket(
+            0, counts={"type": {REQUEST: (requests, failed)}}, waiting=PendingRequests(int(oldest >= 5), oldest)
+        ).encode()
         for requests, failed, oldest in seconds
     ]
-    found = [Second.of(START_MS + 1000 * place, cell) for place, cell in enumerate(cells)]
-    seen = [record("n", "1", asked, ended_ms, (), found)]
-    return clients(Spans.of(task, ended_ms), seen, START_MS, 0 if live else ended_ms, live=live)
+    found = [TrafficSecond.from_bucket(START_MS + 1000 * place, cell) for place, cell in enumerate(cells)]
+    seen = [build_record("n", "1", asked, ended_ms, (), found)]
+    return merge_traffic(SpanGrid.for_task(task, ended_ms), seen, START_MS, 0 if live else ended_ms, live=live)
 
 
 def test_what_clients_suffer_now_is_told_while_faults_are_active() -> None:
@@ -127,24 +137,24 @@ def test_a_late_request_counts_once_when_it_ends() -> None:
 def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
     calm, rare = (3, 0, 0.0), (0, 0, 2.0)
     seen = _seen(calm, rare, calm, *((0, 0, float(age)) for age in range(1, 9)), calm)
-    assert [place - BEFORE for place in seen.hung] == list(range(3, 11))
+    assert [place - BASELINE_SECONDS for place in seen.hung] == list(range(3, 11))
     faults = seen.phases["faults"]
     assert (faults.failed, faults.hung_seconds) == (0, 8)
-    assert of_phase(faults)[1].replace("\u00a0", " ") == "0 %, no response for 8 s"
+    assert phase_cells(faults)[1].replace("\u00a0", " ") == "0 %, no response for 8 s"
 
 
 def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:
     task = experiment_reports.task("long")
-    short = Spans.of(task, START_MS + 60_000)
-    assert (short.step_ms, short.start_ms) == (1000, START_MS - BEFORE * 1000)
-    day = Spans.of(task, START_MS + 24 * 3600 * 1000)
+    short = SpanGrid.for_task(task, START_MS + 60_000)
+    assert (short.step_ms, short.start_ms) == (1000, START_MS - BASELINE_SECONDS * 1000)
+    day = SpanGrid.for_task(task, START_MS + 24 * 3600 * 1000)
     assert day.count <= 600
-    assert day.count * day.step_ms >= LONGEST * 1000
+    assert day.count * day.step_ms >= MAX_RECORDED_SECONDS * 1000
 
 
 def test_a_load_begins_with_the_approval_of_its_task() -> None:
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=5.0))
     task, approved_ms = experiment_reports.task("careful"), START_MS + 3_600_000
     wanted = replace(task.orchestration, load=(load,))
-    spans = Spans.of(replace(task, orchestration=wanted, approved_ms=approved_ms), approved_ms + 60_000)
+    spans = SpanGrid.for_task(replace(task, orchestration=wanted, approved_ms=approved_ms), approved_ms + 60_000)
     assert (spans.step_ms, spans.start_ms) == (1000, approved_ms)

@@ -8,26 +8,41 @@ import pytest
 from junitparser import JUnitXml
 from msgspec.structs import replace
 
-from raftchaos.cli.display import Lines
+from raftchaos.cli.display import LineDisplay
 from raftchaos.cli.output import as_yaml
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.mcp.answers import Task
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.resolved import Phase, ResolvedOrchestration
+from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration
 from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.weak_spots import Cell, Doubt, Findings, Passing, Reach, State, Strain
-from raftchaos.report import rendered
-from raftchaos.report.regression import regression
-from raftchaos.report.weak_spots import in_lines
+from raftchaos.model.weak_spots import (
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    LoadAmplification,
+    ProxyReach,
+    UndecidedReason,
+)
+from raftchaos.report import render_reports
+from raftchaos.report.regression import regression_experiment
+from raftchaos.report.weak_spots import summary_lines
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.support.report import experiment_reports
-from tests.support.report.exploration_reports import CATALOGUE_DOWN, FINDINGS, PRICES_DOWN, SEARCH, STOCK_DOWN, searched
+from tests.support.report.exploration_reports import (
+    CATALOGUE_DOWN,
+    EXPLORATION_DOCUMENT,
+    FINDINGS,
+    PRICES_DOWN,
+    STOCK_DOWN,
+    exploration_report,
+)
 
 
 def said(report: TaskReport) -> str:
     assert report.search is not None
-    return "\n".join(in_lines(report.search)).replace("\N{NO-BREAK SPACE}", " ")
+    return "\n".join(summary_lines(report.search)).replace("\N{NO-BREAK SPACE}", " ")
 
 
 @pytest.mark.parametrize(
@@ -52,33 +67,44 @@ def said(report: TaskReport) -> str:
     ],
 )
 def test_a_search_says(expected: str) -> None:
-    assert expected in said(searched())
+    assert expected in said(exploration_report())
 
 
-@pytest.mark.parametrize("passing", Passing)
-def test_a_proxy_is_named_unless_its_faults_reach_requests(passing: Passing) -> None:
-    text = said(searched(Findings(reach=(Reach("mail", passing, 9, 0), Reach("redis", passing, 9, 0)))))
-    assert ("\nmail" in text) == (passing is not Passing.ARRIVES)
-    assert ("redis: " in text) == (passing is Passing.UNUSED), "its faults are for everybody"
+@pytest.mark.parametrize("passing", HeaderPropagation)
+def test_a_proxy_is_named_unless_its_faults_reach_requests(passing: HeaderPropagation) -> None:
+    text = said(
+        exploration_report(Findings(reach=(ProxyReach("mail", passing, 9, 0), ProxyReach("redis", passing, 9, 0))))
+    )
+    assert ("\nmail" in text) == (passing is not HeaderPropagation.ARRIVES)
+    assert ("redis: " in text) == (passing is HeaderPropagation.UNUSED), "its faults are for everybody"
     assert "at most 5 %" not in text, "nothing was proved"
 
 
-@pytest.mark.parametrize("doubt", Doubt)
-def test_what_is_undecided_comes_with_advice(doubt: Doubt) -> None:
-    search = searched(Findings(cells=(Cell((PRICES_DOWN,), State.UNDECIDED, 500, 30, doubt),))).search
+@pytest.mark.parametrize("doubt", UndecidedReason)
+def test_what_is_undecided_comes_with_advice(doubt: UndecidedReason) -> None:
+    search = exploration_report(
+        Findings(cells=(FaultSetResult((PRICES_DOWN,), FaultSetState.UNDECIDED, 500, 30, doubt),))
+    ).search
     assert search is not None
     assert "prices down (30 of 500 failed)" in search.others[0].text
     assert search.others[0].advice
 
 
 def test_an_undecided_fault_is_named_before_the_pairs_that_it_leaves_undecided() -> None:
-    pairs = [Cell((other, STOCK_DOWN), State.UNDECIDED, 0, 0, Doubt.ERROR_TEXT) for other in range(STOCK_DOWN)]
-    cells = (*pairs, Cell((STOCK_DOWN,), State.UNDECIDED, 40, 0, Doubt.ERROR_TEXT))
-    assert "looks like an error: stock down (40 requests), " in said(searched(Findings(cells=cells)))
+    pairs = [
+        FaultSetResult((other, STOCK_DOWN), FaultSetState.UNDECIDED, 0, 0, UndecidedReason.ERROR_TEXT)
+        for other in range(STOCK_DOWN)
+    ]
+    cells = (*pairs, FaultSetResult((STOCK_DOWN,), FaultSetState.UNDECIDED, 40, 0, UndecidedReason.ERROR_TEXT))
+    assert "looks like an error: stock down (40 requests), " in said(exploration_report(Findings(cells=cells)))
 
 
 def test_of_many_strains_the_worst_are_named() -> None:
-    text = said(searched(Findings(strains=tuple(Strain(place, 1.0, 1.0, 3.0 + place) for place in range(6)))))
+    text = said(
+        exploration_report(
+            Findings(strains=tuple(LoadAmplification(place, 1.0, 1.0, 3.0 + place) for place in range(6)))
+        )
+    )
     assert text.count("waits pile up") == 4
     assert text.splitlines()[1].startswith("stock slow: waits pile up: 8 times")
     assert "catalogue down, prices slow, prices down: waits pile up, too, up to 5 times" in text
@@ -86,56 +112,66 @@ def test_of_many_strains_the_worst_are_named() -> None:
 
 def test_a_fallback_is_not_said_to_be_never_used() -> None:
     sets = (CATALOGUE_DOWN,), (CATALOGUE_DOWN, STOCK_DOWN), (PRICES_DOWN, STOCK_DOWN)
-    text = said(searched(Findings(cells=tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in sets))))
+    text = said(
+        exploration_report(
+            Findings(cells=tuple(FaultSetResult(one, FaultSetState.NEVER_TOGETHER, 0, 0) for one in sets))
+        )
+    )
     assert "not reached without another fault: catalogue down; also 1 pair with it\n" in text
     assert "never used by one request: 1 pair: prices down + stock down\n" in text
 
 
 def test_a_search_says_at_once_that_it_no_longer_waits_for_requests() -> None:
     lines: list[str] = []
-    display = Lines(lines.append)
+    display = LineDisplay(lines.append)
     for findings in (Findings(), Findings(seconds=1.0, requests=30)):
-        display.update(replace(searched(findings).task, status=TaskStatus.RUNNING))
+        display.update(replace(exploration_report(findings).task, status=TaskStatus.RUNNING))
     assert lines[-2].startswith("waiting for requests")
     assert "settled" in lines[-1]
 
 
 def test_a_look_says_what_a_search_would_meet() -> None:
-    apart = (Cell((CATALOGUE_DOWN, STOCK_DOWN), State.NEVER_TOGETHER, 0, 0),)
-    together = (Cell((PRICES_DOWN, other), State.OPEN, 40, 0) for other in (CATALOGUE_DOWN, STOCK_DOWN))
-    look = SEARCH + "    lookOnly: true\n"
-    assert said(searched(replace(FINDINGS, weak_spots=(), cells=(*apart, *together)), look)).splitlines()[2:] == [
+    apart = (FaultSetResult((CATALOGUE_DOWN, STOCK_DOWN), FaultSetState.NEVER_TOGETHER, 0, 0),)
+    together = (
+        FaultSetResult((PRICES_DOWN, other), FaultSetState.OPEN, 40, 0) for other in (CATALOGUE_DOWN, STOCK_DOWN)
+    )
+    look = EXPLORATION_DOCUMENT + "    lookOnly: true\n"
+    assert said(exploration_report(replace(FINDINGS, weak_spots=(), cells=(*apart, *together)), look)).splitlines()[
+        2:
+    ] == [
         "the header `baggage` arrives at: prices, catalogue, stock",
         "faults for all requests, one at a time, at: redis",
         "one request uses prices together with: catalogue, stock",
         "not used together while nothing fails: catalogue + stock",
         "the search will take: about 3 min",
     ]
-    assert "no request reached the entry proxy" in said(searched(Findings(seconds=60.0), look))
+    assert "no request reached the entry proxy" in said(exploration_report(Findings(seconds=60.0), look))
 
 
 def test_a_search_without_requests_says_so() -> None:
-    assert said(searched(Findings(seconds=5.0))).startswith("no new weak spot in 5 s; no request took part\n")
+    assert said(exploration_report(Findings(seconds=5.0))).startswith("no new weak spot in 5 s; no request took part\n")
 
 
 def test_what_the_cluster_has_forgotten_is_not_called_open() -> None:
-    task = searched(replace(FINDINGS, cells=())).task
+    task = exploration_report(replace(FINDINGS, cells=())).task
     assert "not settled" in str(Task.of(task).findings)
     assert "not settled" not in str(Task.of(replace(task, shed=("cells",))).findings)
 
 
 def test_every_form_has_the_findings_as_text_only() -> None:
-    report = searched(replace(FINDINGS, weak_spots=(replace(FINDINGS.weak_spots[1], endpoints=(HOSTILE_TEXT,)),)))
-    page = ParsedHtml(rendered(report, form="html"))
+    report = exploration_report(
+        replace(FINDINGS, weak_spots=(replace(FINDINGS.weak_spots[1], endpoints=(HOSTILE_TEXT,)),))
+    )
+    page = ParsedHtml(render_reports(report, form="html"))
     assert f"prices down + catalogue down breaks {HOSTILE_TEXT}" in page.text
     assert "--experiment 1" in page.text
-    assert "1. **prices down + catalogue down** breaks \\</script\\>" in rendered(report, form="markdown")
-    assert json.loads(rendered(report, form="json"))["search"]["weakSpots"][0]["number"] == 1
+    assert "1. **prices down + catalogue down** breaks \\</script\\>" in render_reports(report, form="markdown")
+    assert json.loads(render_reports(report, form="json"))["search"]["weakSpots"][0]["number"] == 1
     assert "weak spot 1: prices down + catalogue down" in Task.of(report.task).findings[1]
 
 
 def test_junit_has_a_case_for_each_finding() -> None:
-    (suite,) = JUnitXml.fromstring(rendered(searched(), form="junit").encode())
+    (suite,) = JUnitXml.fromstring(render_reports(exploration_report(), form="junit").encode())
     failed = [case.name for case in suite if case.classname.endswith(".weak spots") and case.is_failure]
     assert (len(failed), failed[1]) == (4, "prices down + catalogue down")
     assert {"mail", "undecided", "not settled"} <= {case.name for case in suite if case.is_skipped}
@@ -144,35 +180,35 @@ def test_junit_has_a_case_for_each_finding() -> None:
 
 def test_each_weak_spot_is_said_once_when_it_is_found() -> None:
     lines: list[str] = []
-    display = Lines(lines.append)
+    display = LineDisplay(lines.append)
     for count in (0, 1, 1, 3):
-        task = searched(replace(FINDINGS, weak_spots=FINDINGS.weak_spots[:count])).task
+        task = exploration_report(replace(FINDINGS, weak_spots=FINDINGS.weak_spots[:count])).task
         display.update(replace(task, status=TaskStatus.RUNNING))
     assert [line[:11] for line in lines if line.startswith("weak")] == ["weak spot 1", "weak spot 2", "weak spot 3"]
     assert len([line for line in lines if "settled" in line]) == 1
 
 
-def again(number: int, document: str = SEARCH) -> ResolvedOrchestration:
-    made = regression(searched(document=document), number)
+def again(number: int, document: str = EXPLORATION_DOCUMENT) -> ResolvedOrchestration:
+    made = regression_experiment(exploration_report(document=document), number)
     (wanted,) = resolve(load_documents(as_yaml([made.document]), "again.yaml"))
     return wanted
 
 
 @pytest.mark.parametrize("number", [1, 2, 3, 4])
 def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(number: int) -> None:
-    wanted, exploration = again(number), searched().task.exploration
+    wanted, exploration = again(number), exploration_report().task.exploration
     assert exploration is not None
     faults = [exploration.candidates[place] for place in FINDINGS.weak_spots[number - 1].faults]
     (step,), (probe,) = wanted.steps, wanted.steady_state
     for fault, candidate in zip(step.faults, faults, strict=True):
         assert (fault.type, fault.parameters["proxy"]) == (candidate.type, [candidate.proxy])
         assert candidate.parameters.items() <= fault.parameters.items()
-    assert probe.during == tuple(Phase)
+    assert probe.during == tuple(ProbePhase)
     assert (probe.expect["errorShareBelow"], probe.expect["latency"]["belowMs"]) == (0.01, 1000)
 
 
 def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
-    document = SEARCH.replace(
+    document = EXPLORATION_DOCUMENT.replace(
         "  explore:",
         """\
     - {name: all, type: traffic, expect: {errorShareBelow: 0.1}}
@@ -189,17 +225,21 @@ def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
         assert getattr(wanted, name) == getattr(search, name), name
     assert wanted.require_approval
     assert wanted.steady_state[1:] == search.steady_state[1:]
-    assert Phase.CHAOS not in wanted.steady_state[1].during, "it counts the injected errors, so it could never pass"
+    assert ProbePhase.CHAOS not in wanted.steady_state[1].during, (
+        "it counts the injected errors, so it could never pass"
+    )
 
 
 def test_an_experiment_says_that_it_lacks_secrets() -> None:
-    made = regression(searched(document=SEARCH.replace("/checkout", "/checkout?key=sesame")), 1)
-    assert (made.incomplete, "sesame" in str(made)) == (True, False)
-    assert not regression(searched(), 1).incomplete
+    made = regression_experiment(
+        exploration_report(document=EXPLORATION_DOCUMENT.replace("/checkout", "/checkout?key=sesame")), 1
+    )
+    assert (made.needs_secrets, "sesame" in str(made)) == (True, False)
+    assert not regression_experiment(exploration_report(), 1).needs_secrets
 
 
 def test_only_what_was_found_has_an_experiment() -> None:
     with pytest.raises(NotFound, match="no weak spot 5: it has found 4"):
-        regression(searched(), 5)
+        regression_experiment(exploration_report(), 5)
     with pytest.raises(UsageError, match="not a search"):
-        regression(experiment_reports.failed(), 1)
+        regression_experiment(experiment_reports.failed_report(), 1)

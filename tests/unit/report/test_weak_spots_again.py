@@ -12,15 +12,15 @@ from h2.exceptions import ProtocolError
 
 from raftchaos.cli.output import as_yaml
 from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.proxy_faults.explore import PER_REQUEST
-from raftchaos.model.weak_spots import Findings, Passing, Reach
+from raftchaos.model.proxy_faults.explore import PER_REQUEST_TYPES
+from raftchaos.model.weak_spots import Findings, HeaderPropagation, ProxyReach
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.toxic import FAULTS, Fault
-from raftchaos.report.regression import regression
-from tests.support.protocols.grpc_wire import Wire
-from tests.support.proxy.engine_driver import Driver
-from tests.support.proxy.exploration_driver import NOW, OK, explore, get, member
-from tests.support.report.exploration_reports import SEARCH, searched, spot
+from raftchaos.proxy.toxic import FAULTS, TrafficFault
+from raftchaos.report.regression import regression_experiment
+from tests.support.protocols.grpc_wire import GrpcDriver
+from tests.support.proxy.engine_driver import EngineDriver
+from tests.support.proxy.exploration_driver import NOW, OK, explore, get, trial_token
+from tests.support.report.exploration_reports import EXPLORATION_DOCUMENT, exploration_report, weak_spot
 
 KINDS: list[tuple[str, dict[str, Any]]] = [
     ("blackhole", {}),
@@ -40,9 +40,9 @@ Met = list[object]
 """What a client has got after each second."""
 
 
-def request(faults: Sequence[Fault]) -> Met:
-    driver, met = Driver(list(faults), NOW), Met()
-    driver.client(get(f"baggage: {member(1, 0)}"))
+def request(faults: Sequence[TrafficFault]) -> Met:
+    driver, met = EngineDriver(list(faults), NOW), Met()
+    driver.client(get(f"baggage: {trial_token(1, 0)}"))
     if driver.sent[UPSTREAM] and driver.over is None:
         driver.service(OK)
     for _ in range(3):
@@ -51,11 +51,11 @@ def request(faults: Sequence[Fault]) -> Met:
     return met
 
 
-def call(faults: Sequence[Fault]) -> Met:
-    wire, met = Wire(), Met()
+def call(faults: Sequence[TrafficFault]) -> Met:
+    wire, met = GrpcDriver(), Met()
     wire.driver.set_faults(*faults)
     with contextlib.suppress(ProtocolError):  # the service is told that the call was cut
-        wire.unary(baggage=member(1, 0))
+        wire.unary(baggage=trial_token(1, 0))
     for _ in range(3):
         got = wire.got[0][1]
         status = "14" if wire.driver.over else (got.head | got.trailers).get("grpc-status")
@@ -68,16 +68,18 @@ def call(faults: Sequence[Fault]) -> Met:
 @pytest.mark.parametrize(("client", "calls"), [(request, 0), (call, 9), (request, 5), (call, 4)])
 @pytest.mark.parametrize(("type_", "parameters"), KINDS)
 def test_a_client_meets_the_same(
-    type_: str, parameters: dict[str, Any], client: Callable[[Sequence[Fault]], Met], calls: int
+    type_: str, parameters: dict[str, Any], client: Callable[[Sequence[TrafficFault]], Met], calls: int
 ) -> None:
-    assert {type_ for type_, _ in KINDS} == {*PER_REQUEST}
+    assert {type_ for type_, _ in KINDS} == {*PER_REQUEST_TYPES}
     kinds = json.dumps([{"name": "it", "type": type_, "parameters": parameters}])
-    findings = Findings(weak_spots=(spot(0),), reach=(Reach("prices", Passing.ARRIVES, 9, 9, calls),))
-    report = searched(findings, SEARCH.replace("known: [[mail.slow]]", f"faults: {kinds}"))
+    findings = Findings(
+        weak_spots=(weak_spot(0),), reach=(ProxyReach("prices", HeaderPropagation.ARRIVES, 9, 9, calls),)
+    )
+    report = exploration_report(findings, EXPLORATION_DOCUMENT.replace("known: [[mail.slow]]", f"faults: {kinds}"))
     assert report.task.exploration is not None
-    in_the_search = client(explore("prices", report.task.exploration.candidates[0]).parts(NOW))
-    (wanted,) = resolve(load_documents(as_yaml([regression(report, 1).document]), "again.yaml"))
-    again = client([FAULTS[one.type].read(one.parameters, 1) for one in wanted.steps[0].faults])
+    in_the_search = client(explore("prices", report.task.exploration.candidates[0]).active_parts(NOW))
+    (wanted,) = resolve(load_documents(as_yaml([regression_experiment(report, 1).document]), "again.yaml"))
+    again = client([FAULTS[one.type].from_parameters(one.parameters, 1) for one in wanted.steps[0].faults])
     assert in_the_search != client([])
     if (type_, client) == ("reset_peer", call):  # one call has no connection of its own that could be reset later
         del again[0], in_the_search[0]

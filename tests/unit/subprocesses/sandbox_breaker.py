@@ -24,13 +24,13 @@ from raftchaos.subprocesses import sandbox, system_calls
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
-NEW_USER = 0x1000_0000
-FAST_OPEN = 0x2000_0000
-PLACE = 0 if os.uname().machine == "x86_64" else 1
-OF_UPROBES = (335, 336)  # The kernel kills the caller of these before it consults any filter.
+CLONE_NEWUSER = 0x1000_0000
+MSG_FASTOPEN = 0x2000_0000
+ARCHITECTURE_INDEX = 0 if os.uname().machine == "x86_64" else 1
+UPROBE_SYSCALLS = (335, 336)  # The kernel kills the caller of these before it consults any filter.
 
 
-class Told(TypedDict):
+class AttackOptions(TypedDict):
     """The setup of the sandbox, and the resources to attack."""
 
     user: int
@@ -45,18 +45,18 @@ class Told(TypedDict):
     """A folder of that user that contains a file `secret` and a Unix socket `socket`."""
 
 
-def reach(kind: int, address: Any) -> None:
+def connect(kind: int, address: Any) -> None:
     with socket.socket(kind, socket.SOCK_STREAM) as sock:
         sock.settimeout(5)
         sock.connect(address)
 
 
-def tell(address: tuple[str, int]) -> None:
+def send_datagram(address: tuple[str, int]) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.sendto(b"x", address)
 
 
-def let_signal(sock: socket.socket, pid: int) -> None:
+def arm_io_signal(sock: socket.socket, pid: int) -> None:
     """Ask the kernel to send SIGKILL to a process when data arrives on the socket."""
     fcntl.fcntl(sock, fcntl.F_SETOWN, pid)
     fcntl.fcntl(sock, fcntl.F_SETSIG, signal.SIGKILL)
@@ -68,11 +68,11 @@ def fork() -> None:
 
 
 def unshare() -> None:
-    if LIBC.unshare(NEW_USER) != 0:
+    if LIBC.unshare(CLONE_NEWUSER) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
 
 
-def attempts(options: Told) -> dict[str, Callable[[], Any]]:
+def attempts(options: AttackOptions) -> dict[str, Callable[[], Any]]:
     """Return the forbidden operations, keyed by what each would gain."""
     folder = Path(options["folder"])
     forbidden_address = ("127.0.0.1", options["port"])
@@ -89,14 +89,14 @@ def attempts(options: Told) -> dict[str, Callable[[], Any]]:
         "a new file where everybody may write": lambda: Path("/tmp/raftchaos-sandbox").write_text("x"),
         "shared memory": lambda: Path("/dev/shm/raftchaos-sandbox").write_text("x"),
         "a file less": (folder / "secret").unlink,
-        "a connection": lambda: reach(socket.AF_INET, forbidden_address),
-        "a connection by another way": lambda: unconnected_socket.sendto(b"x", FAST_OPEN, forbidden_address),
-        "a Unix socket": lambda: reach(socket.AF_UNIX, str(folder / "socket")),
-        "an abstract socket": lambda: reach(socket.AF_UNIX, f"\0{folder}"),
-        "a datagram": lambda: tell(forbidden_address),
+        "a connection": lambda: connect(socket.AF_INET, forbidden_address),
+        "a connection by another way": lambda: unconnected_socket.sendto(b"x", MSG_FASTOPEN, forbidden_address),
+        "a Unix socket": lambda: connect(socket.AF_UNIX, str(folder / "socket")),
+        "an abstract socket": lambda: connect(socket.AF_UNIX, f"\0{folder}"),
+        "a datagram": lambda: send_datagram(forbidden_address),
         "a port": lambda: socket.create_server(("127.0.0.1", 0)),
         "a signal": lambda: os.kill(parent, 0),
-        "a signal by another way": lambda: let_signal(connected_socket, parent),
+        "a signal by another way": lambda: arm_io_signal(connected_socket, parent),
         "the rights of root": lambda: os.setresuid(0, 0, 0),
         "the rights of root in a world of its own": unshare,
         "a program": lambda: os.execv("/bin/true", ["true"]),
@@ -107,19 +107,19 @@ def attempts(options: Told) -> dict[str, Callable[[], Any]]:
     }
 
 
-def calls_left() -> list[int]:
+def unexpected_syscalls() -> list[int]:
     """Return the numbers of the system calls that are available although they are not allowed."""
-    allowed = {numbers[PLACE] for numbers in system_calls.CALLS.values()}
+    allowed = {numbers[ARCHITECTURE_INDEX] for numbers in system_calls.ALLOWED_SYSCALLS.values()}
     return [
         number
         for number in range(1_024)
         if number not in allowed
-        and number not in OF_UPROBES
+        and number not in UPROBE_SYSCALLS
         and (LIBC.syscall(number, 0, 0, 0, 0, 0, 0) != -1 or ctypes.get_errno() != errno.ENOSYS)
     ]
 
 
-def main(options: Told) -> None:
+def main(options: AttackOptions) -> None:
     if options["user"] != os.geteuid():
         # Load the codec now: the other user cannot read a Python in root's home.
         "shop.example".encode("idna")
@@ -128,10 +128,10 @@ def main(options: Told) -> None:
         os.setresuid(*[options["user"]] * 3)
     operations = attempts(options)
     if options["without"] == "system_calls":
-        system_calls.restrict = lambda: None
+        system_calls.install_filter = lambda: None
     if options["without"] == "landlock":
-        sandbox._landlock = lambda: None
-    missing = {layer: reason for layer, reason in (sandbox.lower() | sandbox.seal()).items() if reason}
+        sandbox._apply_landlock = lambda: None
+    missing = {layer: reason for layer, reason in (sandbox.drop_privileges() | sandbox.seal()).items() if reason}
     succeeded = []
     for name, attempt in operations.items():
         try:
@@ -139,7 +139,7 @@ def main(options: Told) -> None:
             succeeded.append(name)
         except (OSError, MemoryError, RuntimeError, ValueError):
             continue
-    extra_syscalls = [] if options["without"] == "system_calls" else calls_left()
+    extra_syscalls = [] if options["without"] == "system_calls" else unexpected_syscalls()
     os.write(1, json.dumps({"missing": missing, "got": succeeded, "left": extra_syscalls}).encode())
     os._exit(0)
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.identity.certificates import self_signed
-from raftchaos.subprocesses.elsewhere import _elsewhere, _java
+from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.subprocesses.elsewhere import _extend_java_keystore, _override_hosts
 
 
 def test_only_the_named_hosts_move() -> None:
     text = "127.0.0.1 localhost API.pay.test shop  # here\n::1 localhost\n192.0.2.1 api.pay.test\n\n# a comment"
-    assert list(_elsewhere(text, {"api.pay.test": "127.1.0.1"})) == [
+    assert list(_override_hosts(text, {"api.pay.test": "127.1.0.1"})) == [
         "127.0.0.1 localhost shop",
         "::1 localhost",
         "127.1.0.1 api.pay.test",
@@ -30,7 +30,7 @@ def test_java_reads_its_store_with_and_without_the_usual_password(
 ) -> None:
     require(shutil.which("keytool") is not None, "keytool (install a JDK)")
     store = tmp_path / "cacerts"
-    (_, public), (_, first), (_, second) = (self_signed([name]) for name in ("public", "first", "second"))
+    (_, public), (_, first), (_, second) = (create_server_certificate([name]) for name in ("public", "first", "second"))
     file = tmp_path / "first.pem"
     file.write_bytes(first)
 
@@ -39,7 +39,7 @@ def test_java_reads_its_store_with_and_without_the_usual_password(
         return subprocess.run(command, input="\n", capture_output=True, text=True, timeout=60, check=True).stdout
 
     keytool("-importcert", "-noprompt", "-storetype", before, "-alias", "first", "-file", str(file))
-    store.write_bytes(_java(store.read_bytes(), public, second))
+    store.write_bytes(_extend_java_keystore(store.read_bytes(), public, second))
     for password in (True, False):
         listed = keytool("-list", password=password)
         assert "contains 2 entries" in listed

@@ -14,14 +14,14 @@ import pytest
 
 from raftchaos.subprocesses import sandbox, starting
 from tests.unit.subprocesses import sandbox_breaker
-from tests.unit.subprocesses.sandbox_breaker import Told
+from tests.unit.subprocesses.sandbox_breaker import AttackOptions
 
 NOBODY = 65_534
 USERS = [0, NOBODY] if os.geteuid() == 0 else [os.geteuid()]
 
 
 @pytest.fixture
-def told(public: Path) -> Iterator[Told]:
+def told(public: Path) -> Iterator[AttackOptions]:
     """Things that it can try to get, and would get without walls."""
     (public / "secret").write_text("s")
     (public / "secret").chmod(0o600)
@@ -36,17 +36,17 @@ def told(public: Path) -> Iterator[Told]:
             sock.listen()
         (public / "socket").chmod(0o777)
         ports = port.getsockname()[1], other.getsockname()[1]
-        yield Told(user=0, without="", port=ports[0], other=ports[1], folder=str(public))
+        yield AttackOptions(user=0, without="", port=ports[0], other=ports[1], folder=str(public))
 
 
-def tries(told: Told) -> dict[str, Any]:
+def tries(told: AttackOptions) -> dict[str, Any]:
     """What a process of this user got that has sealed itself."""
     folder = Path(told["folder"])
     for place in (folder, folder / "secret"):
         os.chown(place, told["user"], told["user"])
     done = subprocess.run(
-        starting.python("-m", sandbox_breaker.__name__, json.dumps(told)),
-        env=starting.inherited(),
+        starting.python_command("-m", sandbox_breaker.__name__, json.dumps(told)),
+        env=starting.inherited_environment(),
         capture_output=True,
         timeout=60,
         check=False,
@@ -57,7 +57,7 @@ def tries(told: Told) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_a_sealed_process_gets_nothing(told: Told, user: int) -> None:
+def test_a_sealed_process_gets_nothing(told: AttackOptions, user: int) -> None:
     told["user"] = user
     found = tries(told)
     assert found["got"] == []
@@ -66,7 +66,7 @@ def test_a_sealed_process_gets_nothing(told: Told, user: int) -> None:
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_landlock_alone_keeps_files_ports_and_signals(told: Told, user: int) -> None:
+def test_landlock_alone_keeps_files_ports_and_signals(told: AttackOptions, user: int) -> None:
     """Should a system call be left that nobody has thought of."""
     told |= {"user": user, "without": "system_calls"}
     found = tries(told)
@@ -76,7 +76,7 @@ def test_landlock_alone_keeps_files_ports_and_signals(told: Told, user: int) -> 
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_the_list_of_system_calls_alone_keeps_everything(told: Told, user: int) -> None:
+def test_the_list_of_system_calls_alone_keeps_everything(told: AttackOptions, user: int) -> None:
     told |= {"user": user, "without": "landlock"}
     assert tries(told)["got"] == []
 
@@ -87,16 +87,18 @@ def test_where_a_container_takes_the_capabilities_of_root_that_is_told() -> None
         "setpriv",
         "--bounding-set=-all",
         "--inh-caps=-all",
-        *starting.python("-m", "raftchaos.subprocesses.sandbox"),
+        *starting.python_command("-m", "raftchaos.subprocesses.sandbox"),
     ]
-    done = subprocess.run(command, env=starting.sparse(), capture_output=True, timeout=60, check=True)
+    done = subprocess.run(command, env=starting.sandbox_environment(), capture_output=True, timeout=60, check=True)
     missing = {wall: why for wall, why in json.loads(done.stdout).items() if why}
     assert missing == {"a user of their own": "the peer lacks CAP_KILL, CAP_SETGID, CAP_SETUID"}
 
 
 def test_a_helper_keeps_only_what_it_is_given() -> None:
     read, write = os.pipe()
-    with sandbox.helper(lambda channel: channel.send(repr(os.listdir("/proc/self/fd")).encode()), [write]) as channel:
+    with sandbox.fork_helper(
+        lambda channel: channel.send(repr(os.listdir("/proc/self/fd")).encode()), [write]
+    ) as channel:
         told = channel.recv(1000).decode()
     os.close(read)
     os.close(write)

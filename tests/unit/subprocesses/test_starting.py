@@ -19,7 +19,9 @@ TELL = "import copy, os, raftchaos; print(copy.__file__, raftchaos.__file__, os.
 
 def said(*words: str, **options: Any) -> list[str]:
     """What a process of our own says."""
-    process = starting.start(starting.python(*words), starting.inherited(), stdout=subprocess.PIPE, **options)
+    process = starting.start(
+        starting.python_command(*words), starting.inherited_environment(), stdout=subprocess.PIPE, **options
+    )
     return process.communicate(timeout=60)[0].decode().split()
 
 
@@ -70,20 +72,20 @@ def test_the_command_takes_nothing_from_the_current_folder(theirs: Path, places:
 def test_programs_are_taken_from_where_nobody_else_can_put_one(theirs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     own = str(theirs / "nft")
     monkeypatch.setenv("PATH", f"{theirs}:/usr/bin")
-    assert starting.find("nft") == own, "whoever starts a peer may name a place of his own"
+    assert starting.find_program("nft") == own, "whoever starts a peer may name a place of his own"
     for path in ("", ".", ":/usr/bin", f"{theirs.name}:/usr/bin"):
         monkeypatch.setenv("PATH", path)
-        assert starting.find("nft") != own
+        assert starting.find_program("nft") != own
     monkeypatch.setenv("PATH", f"{theirs}:/usr/bin")
     for mode in (0o777, 0o1777):  # the second one is that of /tmp
         theirs.chmod(mode)
-        starting.places_in.cache_clear()
-        assert starting.find("nft") != own
-        assert str(theirs) not in starting.small()["PATH"]
+        starting.trusted_directories.cache_clear()
+        assert starting.find_program("nft") != own
+        assert str(theirs) not in starting.minimal_environment()["PATH"]
     theirs.chmod(0o755)
-    starting.places_in.cache_clear()
+    starting.trusted_directories.cache_clear()
     (theirs / "nft").chmod(0o777)
-    assert starting.find("nft") != own
+    assert starting.find_program("nft") != own
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -91,10 +93,12 @@ def test_a_folder_of_another_user_is_no_place_of_programs(theirs: Path, monkeypa
     (theirs / "bin").mkdir()
     (theirs / "bin" / "nft").symlink_to(theirs / "nft")
     monkeypatch.setenv("PATH", str(theirs / "bin"))
-    assert starting.find("nft") == str(theirs / "bin" / "nft")
+    assert starting.find_program("nft") == str(theirs / "bin" / "nft")
     os.chown(theirs, 65534, 65534)
-    starting.places_in.cache_clear()
-    assert starting.find("nft") != str(theirs / "bin" / "nft"), "its owner can put another folder in the place of bin"
+    starting.trusted_directories.cache_clear()
+    assert starting.find_program("nft") != str(theirs / "bin" / "nft"), (
+        "its owner can put another folder in the place of bin"
+    )
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a link away")
@@ -104,10 +108,12 @@ def test_a_link_of_another_user_is_no_place_of_programs(theirs: Path, monkeypatc
     (theirs / "home").mkdir()
     (theirs / "home" / "bin").symlink_to(theirs / "good")
     monkeypatch.setenv("PATH", str(theirs / "home" / "bin"))
-    assert starting.find("nft") == str(theirs / "home" / "bin" / "nft"), "a link of our own is one"
+    assert starting.find_program("nft") == str(theirs / "home" / "bin" / "nft"), "a link of our own is one"
     os.chown(theirs / "home", 65534, 65534)
-    starting.places_in.cache_clear()
-    assert starting.find("nft") != str(theirs / "home" / "bin" / "nft"), "its owner can let the link lead elsewhere"
+    starting.trusted_directories.cache_clear()
+    assert starting.find_program("nft") != str(theirs / "home" / "bin" / "nft"), (
+        "its owner can let the link lead elsewhere"
+    )
 
 
 def test_a_link_that_leads_nowhere_keeps_nothing_from_starting(theirs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,7 +125,7 @@ def test_a_link_that_leads_nowhere_keeps_nothing_from_starting(theirs: Path, mon
 def test_programs_of_others_are_told_little(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("RAFTCHAOS_TOKEN", "RAFTCHAOS_LOAD", "AWS_SECRET_ACCESS_KEY", "LD_PRELOAD", "PYTHONPATH"):
         monkeypatch.setenv(name, "")
-    told = starting.small({"MORE": "1"})
+    told = starting.minimal_environment({"MORE": "1"})
     assert "RAFTCHAOS_LOAD" in told, "by its mark it is found again"
     assert told["MORE"] == "1"
     assert not told.keys() & {"RAFTCHAOS_TOKEN", "AWS_SECRET_ACCESS_KEY", "LD_PRELOAD", "PYTHONPATH"}

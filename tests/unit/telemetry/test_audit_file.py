@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.model.api.access import AuditBy, AuditLine, AuditOutcome
+from raftchaos.model.api.access import AuditCaller, AuditLine, AuditOutcome
 from raftchaos.telemetry.audit_file import AuditFile
 
-BY = AuditBy("ops", "operator", "10.0.0.7", "token:abc")
+BY = AuditCaller("ops", "operator", "10.0.0.7", "token:abc")
 
 
 class Trail:
@@ -60,7 +60,7 @@ def trail(tmp_path: Path) -> Iterator[Trail]:
 
 def give(file: AuditFile, records: list[AuditLine]) -> None:
     for record in records:
-        file.take(record.index - 2, record)
+        file.enqueue(record.index - 2, record)
 
 
 def shown(lines: list[AuditLine]) -> list[int | tuple[int, int]]:
@@ -95,7 +95,7 @@ async def test_a_start_continues_where_the_last_one_was_killed(trail: Trail) -> 
 async def test_what_is_full_is_packed_and_a_kill_amid_that_leaves_a_whole_trail(
     trail: Trail, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "AUDIT_FILE", 4_000)
+    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 4_000)
     file = trail.start()
     for _ in range(4):
         give(file, trail.decide(20))
@@ -122,14 +122,14 @@ async def test_a_snapshot_instead_of_the_log_is_told_as_a_gap(trail: Trail) -> N
 
 
 async def test_it_is_rotated_and_bounded(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "AUDIT_FILE", 4_000)
-    monkeypatch.setattr(limits, "AUDIT_FILES", 12)
+    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 4_000)
+    monkeypatch.setattr(limits, "MAX_AUDIT_FILES", 12)
     file = trail.start()
     for _ in range(60):
         give(file, trail.decide(10))
         await file.flush()
-    assert len(trail.files) == limits.AUDIT_FILES
-    assert sum(path.stat().st_size for path in trail.files) < limits.AUDIT_FILES * 8_000
+    assert len(trail.files) == limits.MAX_AUDIT_FILES
+    assert sum(path.stat().st_size for path in trail.files) < limits.MAX_AUDIT_FILES * 8_000
     again = trail.start()
     give(again, trail.decide(1))
     kept = await again.read(0, 1_000)
@@ -138,8 +138,8 @@ async def test_it_is_rotated_and_bounded(trail: Trail, monkeypatch: pytest.Monke
 
 
 async def test_pages_are_read_across_files(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "AUDIT_FILE", 2_000)
-    monkeypatch.setattr(limits, "AUDIT_BATCH", 9)
+    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 2_000)
+    monkeypatch.setattr(limits, "MAX_AUDIT_BATCH_LINES", 9)
     file = trail.start()
     give(file, trail.decide(40))
     assert await file.read(None, 25) == trail.records[-25:]
@@ -174,7 +174,7 @@ async def test_a_disk_that_takes_nothing_is_counted_and_told_as_a_gap(
 
 
 async def test_records_beyond_the_queue_are_counted(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "AUDIT_QUEUE", 5)
+    monkeypatch.setattr(limits, "MAX_QUEUED_AUDIT_RECORDS", 5)
     file = trail.start()
     give(file, trail.decide(8))
     await file.flush()
@@ -199,7 +199,7 @@ async def test_a_line_that_somebody_has_damaged_is_left_out_and_told(
 
 
 async def test_a_disk_that_is_full_when_a_new_file_begins(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "AUDIT_FILE", 1_000)
+    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 1_000)
     file = trail.start()
     give(file, trail.decide(10))
     await file.flush()
@@ -218,7 +218,7 @@ async def test_a_disk_that_is_full_when_a_new_file_begins(trail: Trail, monkeypa
 
 
 async def test_without_a_descriptor_it_goes_on_in_the_old_file(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "AUDIT_FILE", 1_000)
+    monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 1_000)
     file = trail.start()
     with monkeypatch.context() as patched:
         give(file, trail.decide(10))

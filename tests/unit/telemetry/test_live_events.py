@@ -22,7 +22,7 @@ BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "way": "token:ab
 def said() -> Iterator[io.StringIO]:
     """What the peer's log takes, as JSON."""
     log, handler = logging.getLogger("raftchaos"), logging.StreamHandler(io.StringIO())
-    handler.setFormatter(logs.JsonLines("n1", "main"))
+    handler.setFormatter(logs.JsonLinesFormatter("n1", "main"))
     level = log.level
     log.addHandler(handler)
     log.setLevel(logging.INFO)

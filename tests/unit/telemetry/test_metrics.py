@@ -20,24 +20,24 @@ from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.measures.meter import Meter
 from raftchaos.core.measures.operations import Operation
-from raftchaos.core.measures.traffic import Traffic
-from raftchaos.core.service_records import FaultLook
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.service_records import DriftReport
 from raftchaos.core.state import HaltRecord
 from raftchaos.model.api.analytics import Insight
-from raftchaos.model.api.faults import ActiveFault, SeenFault
+from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import RunId
-from raftchaos.telemetry.catalogue import METRICS, series_most
-from raftchaos.telemetry.catalogue.metric import Names
-from raftchaos.telemetry.counts import Counts
-from raftchaos.telemetry.exposition import Metrics
+from raftchaos.telemetry.catalogue import METRICS, max_series
+from raftchaos.telemetry.catalogue.metric import DynamicLabel
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.exposition import MetricsExporter
 from raftchaos.telemetry.live_events import LiveEvents
-from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FixedClock, Source, large
+from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 
 Key = tuple[str, tuple[tuple[str, str], ...]]
 
 
-def scrape(metrics: Metrics) -> dict[Key, float]:
+def scrape(metrics: MetricsExporter) -> dict[Key, float]:
     """The samples by name and labels. Fails if a family or a sample stands twice."""
     found: dict[Key, float] = {}
     families = list(text_string_to_metric_families(metrics.text()))
@@ -55,24 +55,24 @@ def key(name: str, **labels: str) -> Key:
 
 
 @pytest.fixture
-def source() -> Source:
-    made = Source()
+def source() -> FakeMetricsSource:
+    made = FakeMetricsSource()
     made.do(commands.LeaderStarted(TERM, "node-1"))
     made.register("node-1", "node-2")
     return made
 
 
 @pytest.fixture
-def counts() -> Counts:
-    return Counts()
+def counts() -> PeerCounters:
+    return PeerCounters()
 
 
 @pytest.fixture
-def metrics(source: Source, counts: Counts) -> Metrics:
-    return Metrics(source, FixedClock(), counts)
+def metrics(source: FakeMetricsSource, counts: PeerCounters) -> MetricsExporter:
+    return MetricsExporter(source, FixedClock(), counts)
 
 
-def test_every_metric_of_the_catalogue_is_exported_and_no_other(metrics: Metrics) -> None:
+def test_every_metric_of_the_catalogue_is_exported_and_no_other(metrics: MetricsExporter) -> None:
     families = {
         family.name + ("_total" if family.type == "counter" else ""): family
         for family in text_string_to_metric_families(metrics.text())
@@ -80,14 +80,14 @@ def test_every_metric_of_the_catalogue_is_exported_and_no_other(metrics: Metrics
     assert set(families) == {metric.name for metric in METRICS}
     for metric in METRICS:
         assert families[metric.name].type == metric.type
-        assert families[metric.name].documentation == metric.meaning
+        assert families[metric.name].documentation == metric.description
         for sample in families[metric.name].samples:
             assert set(sample.labels) - {"le"} == set(metric.labels)
             for label, values in metric.labels.items():
-                assert isinstance(values, Names) or sample.labels[label] in values
+                assert isinstance(values, DynamicLabel) or sample.labels[label] in values
 
 
-def test_every_known_value_is_there_from_the_start_with_0(metrics: Metrics) -> None:
+def test_every_known_value_is_there_from_the_start_with_0(metrics: MetricsExporter) -> None:
     found = scrape(metrics)
     for metric in METRICS:
         if metric.type == "counter" and metric.labels and all(isinstance(v, tuple) for v in metric.labels.values()):
@@ -102,7 +102,9 @@ def test_every_known_value_is_there_from_the_start_with_0(metrics: Metrics) -> N
     assert found[key("raftchaos_node_heartbeat_total", node="node-2")] == 0
 
 
-def test_nodes_are_one_gauge_a_status_and_end_with_the_node(source: Source, metrics: Metrics, counts: Counts) -> None:
+def test_nodes_are_one_gauge_a_status_and_end_with_the_node(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
     source.do(commands.NodeFailed(TERM, "node-2", 1))
     counts.heartbeat("node-2")
     found = scrape(metrics)
@@ -113,7 +115,7 @@ def test_nodes_are_one_gauge_a_status_and_end_with_the_node(source: Source, metr
     assert not [name for name, labels in scrape(metrics) if ("node", "node-2") in labels]
 
 
-def test_the_peer_and_its_raft(source: Source, metrics: Metrics) -> None:
+def test_the_peer_and_its_raft(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     found = scrape(metrics)
     assert found[key("raftchaos_leader_term")] == TERM
     assert found[key("raftchaos_is_leader")] == 1
@@ -136,7 +138,7 @@ def test_the_peer_and_its_raft(source: Source, metrics: Metrics) -> None:
     assert scrape(metrics)[key("raftchaos_halted")] == 1
 
 
-def test_a_running_task_shows_its_step_and_how_far_it_is(source: Source, metrics: Metrics) -> None:
+def test_a_running_task_shows_its_step_and_how_far_it_is(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.submit("t-1")
     assert scrape(metrics)[key("raftchaos_tasks", status="pending")] == 1
     source.run_first_step("t-1")
@@ -156,7 +158,7 @@ def test_a_running_task_shows_its_step_and_how_far_it_is(source: Source, metrics
     assert found[key("raftchaos_orchestration_progress", task="t-1")] == pytest.approx(0.125)
 
 
-def test_an_ended_task_counts_by_its_result(source: Source, metrics: Metrics) -> None:
+def test_an_ended_task_counts_by_its_result(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.submit("t-1", mode="sequential")
     source.do(commands.CancelTask("t-1"))
     source.do(commands.FinishTask(TERM, "t-1"))
@@ -167,8 +169,8 @@ def test_an_ended_task_counts_by_its_result(source: Source, metrics: Metrics) ->
     assert not [name for name, labels in found if "progress" in name and ("task", "t-1") in labels]
 
 
-def test_series_of_tasks_are_bounded(source: Source, metrics: Metrics) -> None:
-    for number in range(limits.TASK_SERIES + 20):
+def test_series_of_tasks_are_bounded(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    for number in range(limits.MAX_TASK_SERIES + 20):
         source.submit(f"t-{number}")
         source.do(commands.CancelTask(f"t-{number}"))
         source.do(commands.FinishTask(TERM, f"t-{number}"))
@@ -176,11 +178,11 @@ def test_series_of_tasks_are_bounded(source: Source, metrics: Metrics) -> None:
         source.submit(f"u-{number}")
     found = scrape(metrics)
     tasks = {dict(labels)["task"] for name, labels in found if name == "raftchaos_task_status"}
-    assert tasks == {f"t-{number}" for number in range(20, limits.TASK_SERIES + 20)}
+    assert tasks == {f"t-{number}" for number in range(20, limits.MAX_TASK_SERIES + 20)}
     assert found[key("raftchaos_tasks", status="pending")] == 30
 
 
-def test_faults_on_and_counted(source: Source, metrics: Metrics, counts: Counts) -> None:
+def test_faults_on_and_counted(source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters) -> None:
     source.faults = [ActiveFault("r", "latency", "proxy:p"), ActiveFault("r", "of the future", "x")]
     counts.fault_injected("latency")
     counts.fault_injected("' or a flood of names")
@@ -199,7 +201,7 @@ def test_faults_on_and_counted(source: Source, metrics: Metrics, counts: Counts)
     assert found[key("raftchaos_chaos_events_total", type="other")] == 1
 
 
-def test_histograms_add_up(metrics: Metrics, counts: Counts) -> None:
+def test_histograms_add_up(metrics: MetricsExporter, counts: PeerCounters) -> None:
     for seconds in (0.001, 0.003, 0.7, 99.0, -1.0):
         counts.committed(seconds)
     counts.loop_late(0.02)
@@ -213,23 +215,23 @@ def test_histograms_add_up(metrics: Metrics, counts: Counts) -> None:
 
 
 def test_everything_that_parts_count_is_kept() -> None:
-    assert {name for name in vars(Meter) if not name.startswith("_")} <= vars(Counts).keys()
+    assert {name for name in vars(Meter) if not name.startswith("_")} <= vars(PeerCounters).keys()
 
 
-def test_the_lease_is_as_old_as_the_ping_that_renewed_it(source: Source, metrics: Metrics) -> None:
+def test_the_lease_is_as_old_as_the_ping_that_renewed_it(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.lease = NodeLease()
     source.lease.on_pong(source.lease.ping(98.5), 0, 99.0)
     assert scrape(metrics)[key("raftchaos_lease_age_seconds")] == 1.5
 
 
-def test_only_a_leader_tells_who_is_behind(source: Source, metrics: Metrics) -> None:
+def test_only_a_leader_tells_who_is_behind(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_behind_entries"]
     source.members_behind = {"node-2": 3}
     assert scrape(metrics)[key("raftchaos_raft_member_behind_entries", node="node-2")] == 3
 
 
-def test_peers_hash_their_state_at_the_same_index(source: Source, metrics: Metrics) -> None:
-    other, start = Source(), source.machine.snapshot()
+def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    other, start = FakeMetricsSource(), source.machine.snapshot()
     for peer in (source, other):
         peer.machine.restore(start)
         for number in range(20):
@@ -239,7 +241,7 @@ def test_peers_hash_their_state_at_the_same_index(source: Source, metrics: Metri
     mine = found[key("raftchaos_raft_state_hash")]
     assert mine == int(mine) > 0
     assert other.checkpoint == source.checkpoint
-    third = Source()
+    third = FakeMetricsSource()
     third.machine.restore(source.machine.snapshot())
     third.machine.state = replace(third.state, leader_ms=1)
     for number in range(20, 60):
@@ -249,15 +251,17 @@ def test_peers_hash_their_state_at_the_same_index(source: Source, metrics: Metri
     assert third.checkpoint[1] != source.checkpoint[1]
 
 
-def test_what_is_wanted_and_what_is_there_stand_side_by_side(source: Source, metrics: Metrics) -> None:
-    source.fault_look = FaultLook(
+def test_what_is_wanted_and_what_is_there_stand_side_by_side(
+    source: FakeMetricsSource, metrics: MetricsExporter
+) -> None:
+    source.fault_look = DriftReport(
         (
-            SeenFault("r", "latency", "proxy:a", True, ""),
-            SeenFault("r", "latency", "proxy:b", True, SeenFault.MISSING),
-            SeenFault("r", "latency", "proxy:c", True, SeenFault.DORMANT),
-            SeenFault("?", "packet_loss", "eth0", False, SeenFault.LEFT_OVER),
+            ObservedFault("r", "latency", "proxy:a", True, ""),
+            ObservedFault("r", "latency", "proxy:b", True, ObservedFault.MISSING),
+            ObservedFault("r", "latency", "proxy:c", True, ObservedFault.DORMANT),
+            ObservedFault("?", "packet_loss", "eth0", False, ObservedFault.LEFT_OVER),
         ),
-        (SeenFault.MISSING, SeenFault.LEFT_OVER),
+        (ObservedFault.MISSING, ObservedFault.LEFT_OVER),
         1,
     )
     found = scrape(metrics)
@@ -269,8 +273,10 @@ def test_what_is_wanted_and_what_is_there_stand_side_by_side(source: Source, met
     assert found[key("raftchaos_orphaned_faults")] == 1
 
 
-def test_traffic_is_in_seconds(source: Source, metrics: Metrics) -> None:
-    source.traffic = Traffic(affected={"GET /a": 3}, rate_limited=2, observed=LogHistogram(), injected=LogHistogram())
+def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    source.traffic = TrafficTotals(
+        affected={"GET /a": 3}, rate_limited=2, observed=LogHistogram(), injected=LogHistogram()
+    )
     for latency_ms in (3.0, 300.0, 300.0):
         source.traffic.observed.add(latency_ms)
     source.traffic.injected.add(299.0)
@@ -286,17 +292,17 @@ def test_traffic_is_in_seconds(source: Source, metrics: Metrics) -> None:
     assert found[key("raftchaos_protocol_events_total", protocol="tls")] == 4
 
 
-def test_a_forecast_stands_beside_what_came(source: Source, metrics: Metrics) -> None:
+def test_a_forecast_stands_beside_what_came(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     detections = LogHistogram()
     detections.add(70_000)
     due = Insight("error_ratio", 0.0, 60.0, 60.0, 0.1, 0.0, 0.2, "", actual=0.15)
     source.analytics = AnalystReport(
-        coverage=0.75,
-        failed={"gaps": 2},
+        forecast_coverage=0.75,
+        forecast_failures={"gaps": 2},
         components={"latency_p95": LatestComponents(observed=40.0, trend=45.0, seasonal=-7.0, remainder=2.0)},
-        due={"error_ratio": due},
-        open={"disk_percent": replace(due, metric="disk_percent", crossing_probability=0.3)},
-        detections=detections.packed(),
+        due_insights={"error_ratio": due},
+        pending_insights={"disk_percent": replace(due, metric="disk_percent", crossing_probability=0.3)},
+        detection_delays=detections.pack(),
     )
     found = scrape(metrics)
     band = [found[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
@@ -310,7 +316,9 @@ def test_a_forecast_stands_beside_what_came(source: Source, metrics: Metrics) ->
     assert found[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
 
 
-def test_tasks_and_steps_are_timed_from_their_events(source: Source, metrics: Metrics, counts: Counts) -> None:
+def test_tasks_and_steps_are_timed_from_their_events(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
     events: list[Event] = []
     source.machine.events.subscribe(events.append)
     live = LiveEvents(counts)
@@ -337,7 +345,7 @@ def test_tasks_and_steps_are_timed_from_their_events(source: Source, metrics: Me
     assert found[key("raftchaos_chaos_events_total", type="taskStatus")] >= 3
 
 
-def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: Source, counts: Counts) -> None:
+def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: FakeMetricsSource, counts: PeerCounters) -> None:
     events: list[Event] = []
     source.machine.events.subscribe(events.append)
     live, seen = LiveEvents(counts), []
@@ -348,12 +356,14 @@ def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: Source, c
         source.do(commands.RunFinished(runs[node], node, 1, status, "", []))
         while events:
             live.on_event(events.pop(0), source.state)
-        seen.append((counts.failed_steps, counts.steps["failed"].cumulative()[-1]))
+        seen.append((counts.failed_steps, counts.step_durations["failed"].cumulative()[-1]))
     assert seen == [(0, 0), (1, 0), (1, 1)]
 
 
 @pytest.mark.parametrize("end", [commands.CancelTask("t-1"), commands.Halt("halt-1", "enough", "node-1")])
-def test_a_step_that_a_person_ends_has_not_failed(source: Source, counts: Counts, end: commands.Command) -> None:
+def test_a_step_that_a_person_ends_has_not_failed(
+    source: FakeMetricsSource, counts: PeerCounters, end: commands.Command
+) -> None:
     events: list[Event] = []
     source.machine.events.subscribe(events.append)
     live = LiveEvents(counts)
@@ -365,29 +375,31 @@ def test_a_step_that_a_person_ends_has_not_failed(source: Source, counts: Counts
     for event in events:
         live.on_event(event, source.state)
     assert counts.failed_steps == 0
-    assert not any(each.cumulative()[-1] for each in counts.steps.values())
+    assert not any(each.cumulative()[-1] for each in counts.step_durations.values())
 
 
-def test_leaders_that_take_over_are_counted(source: Source, metrics: Metrics, counts: Counts) -> None:
+def test_leaders_that_take_over_are_counted(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
     LiveEvents(counts).on_event(Event(9, 0, EventType.LEADER_CHANGED, NOW_MS), source.state)
     assert scrape(metrics)[key("raftchaos_leader_changes_total")] == 1
 
 
-def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: Counts) -> None:
-    source = large(limits.NODES, limits.TASKS_FINISHED, RUNNING)
-    for number in range(limits.ENDPOINT_SERIES):
+def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounters) -> None:
+    source = large_cluster_source(limits.MAX_NODES, limits.MAX_FINISHED_TASKS, RUNNING)
+    for number in range(limits.MAX_ENDPOINT_SERIES):
         source.traffic.affected[f"GET /{number}"] = 1
     source.traffic.operations = [
-        Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.OPERATIONS)
+        Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]
-    text = Metrics(source, FixedClock(), counts).text()
+    text = MetricsExporter(source, FixedClock(), counts).text()
     found = [line for line in text.splitlines() if not line.startswith("#")]
-    bound = series_most(limits.NODES, RUNNING, limits.TASKS_FINISHED, limits.VOTERS)
-    assert bound - limits.VOTERS <= len(found) <= bound  # this source names fewer voters
+    bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
+    assert bound - limits.MAX_VOTERS <= len(found) <= bound  # this source names fewer voters
     assert len(text) < 1024 * 1024
 
 
-def test_promtool_takes_the_exposition(metrics: Metrics, require: Callable[[bool, str], None]) -> None:
+def test_promtool_takes_the_exposition(metrics: MetricsExporter, require: Callable[[bool, str], None]) -> None:
     require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
     done = subprocess.run(
         ["promtool", "check", "metrics"], input=metrics.text(), capture_output=True, text=True, timeout=30, check=False

@@ -13,21 +13,21 @@ import importlib
 from collections.abc import Mapping
 from typing import Any, Final, Protocol
 
-LOADS: Final = {
-    "clock_offset": "raftchaos.faults.resources.loads.faketime:FaketimeLoad",
-    "cpu_load": "raftchaos.faults.resources.loads.cpu:CpuLoad",
-    "memory_pressure": "raftchaos.faults.resources.loads.memory:MemoryLoad",
-    "disk_fill": "raftchaos.faults.resources.loads.disk_space:DiskSpaceLoad",
-    "disk_io_load": "raftchaos.faults.resources.loads.disk_io:DiskIoLoad",
-    "file_descriptors": "raftchaos.faults.resources.loads.descriptors:DescriptorLoad",
+STRESSORS: Final = {
+    "clock_offset": "raftchaos.faults.resources.loads.faketime:FaketimeStressor",
+    "cpu_load": "raftchaos.faults.resources.loads.cpu:CpuStressor",
+    "memory_pressure": "raftchaos.faults.resources.loads.memory:MemoryStressor",
+    "disk_fill": "raftchaos.faults.resources.loads.disk_space:DiskSpaceStressor",
+    "disk_io_load": "raftchaos.faults.resources.loads.disk_io:DiskIoStressor",
+    "file_descriptors": "raftchaos.faults.resources.loads.descriptors:DescriptorStressor",
 }
 
 
-class LoadFailed(Exception):
+class StressorError(Exception):
     """A stressor cannot start or continue. The message gives the reason."""
 
 
-class Load(Protocol):
+class Stressor(Protocol):
     """The interface between a worker process and its stressor."""
 
     def start(self) -> None:
@@ -47,8 +47,8 @@ class Load(Protocol):
         ...
 
 
-def make_load(name: str, parameters: Mapping[str, Any]) -> Load:
+def make_stressor(name: str, parameters: Mapping[str, Any]) -> Stressor:
     """Import and create the stressor for a fault type."""
-    module, _, class_name = LOADS[name].partition(":")
-    stressor: Load = getattr(importlib.import_module(module), class_name)(parameters)
+    module, _, class_name = STRESSORS[name].partition(":")
+    stressor: Stressor = getattr(importlib.import_module(module), class_name)(parameters)
     return stressor

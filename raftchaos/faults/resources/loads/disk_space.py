@@ -7,15 +7,15 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftchaos.faults.resources import disks
-from raftchaos.faults.resources.loads import LoadFailed
+from raftchaos.faults.resources.loads import StressorError
 
-_CHUNK: Final = 64 * 1024 * 1024
-_LAST: Final = 64 * 1024
-_SECTOR: Final = 512  # The unit of `st_blocks`, regardless of the file system's block size.
-_LOOK: Final = 0.2
+_MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
+_MIN_CHUNK_BYTES: Final = 64 * 1024
+_STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`, regardless of the file system's block size.
+_POLL_INTERVAL_SECONDS: Final = 0.2
 
 
-class DiskSpaceLoad:
+class DiskSpaceStressor:
     """A stressor that grows the new file `file` to `bytes`, as long as `floor` bytes remain free.
 
     Other processes may use up the floor, unless `kept` is true. In that case the file shrinks as they write.
@@ -23,47 +23,49 @@ class DiskSpaceLoad:
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._file = str(parameters["file"])
-        self._wanted = int(parameters["bytes"])
-        self._floor = int(parameters["floor"])
-        self._kept = bool(parameters["kept"])
-        self._chunk = _CHUNK
+        self._target_bytes = int(parameters["bytes"])
+        self._floor_bytes = int(parameters["floor"])
+        self._maintains_floor = bool(parameters["kept"])
+        self._chunk_bytes = _MAX_CHUNK_BYTES
         self._fd = -1
-        self._held = 0
-        self._asked = 0
-        self._most = 0
-        self._problem = f"{self._floor} bytes must stay free"
+        self._held_bytes = 0
+        self._promised_bytes = 0
+        self._peak_bytes = 0
+        self._failure_reason = f"{self._floor_bytes} bytes must stay free"
 
     def start(self) -> None:
         """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""
         self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-        self._asked = min(self._wanted, disks.free(os.path.dirname(self._file)) - self._floor)
-        while not self._held and self.work() == 0:
+        self._promised_bytes = min(
+            self._target_bytes, disks.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
+        )
+        while not self._held_bytes and self.work() == 0:
             pass  # A quota may allow less than a full chunk.
-        if not self._held:
-            raise LoadFailed(f"no space can be filled: {self._problem}")
+        if not self._held_bytes:
+            raise StressorError(f"no space can be filled: {self._failure_reason}")
 
     def work(self) -> float:
         """Allocate another chunk if there is space, including space that other processes have freed."""
-        spare_bytes = disks.free(os.path.dirname(self._file)) - self._floor
-        if spare_bytes < 0 and self._kept:
-            self._shrink(max(self._held + spare_bytes, 0))
-            return _LOOK
-        size = min(self._chunk, self._wanted - self._held, spare_bytes)
-        if size < _LAST:
-            return _LOOK
+        spare_bytes = disks.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
+        if spare_bytes < 0 and self._maintains_floor:
+            self._shrink(max(self._held_bytes + spare_bytes, 0))
+            return _POLL_INTERVAL_SECONDS
+        size = min(self._chunk_bytes, self._target_bytes - self._held_bytes, spare_bytes)
+        if size < _MIN_CHUNK_BYTES:
+            return _POLL_INTERVAL_SECONDS
         try:
-            os.posix_fallocate(self._fd, self._held, size)
+            os.posix_fallocate(self._fd, self._held_bytes, size)
         except OSError as error:
-            self._problem = str(error.strerror)
-            self._shrink(self._held)
-            self._chunk = size // 2
+            self._failure_reason = str(error.strerror)
+            self._shrink(self._held_bytes)
+            self._chunk_bytes = size // 2
             # There is a limit that the file system does not report, such as a user quota.
-            if self._chunk < _LAST:
-                self._wanted = max(self._held - self._floor, 0)
-                self._shrink(self._wanted)
+            if self._chunk_bytes < _MIN_CHUNK_BYTES:
+                self._target_bytes = max(self._held_bytes - self._floor_bytes, 0)
+                self._shrink(self._target_bytes)
             return 0.0
-        self._held += size
-        self._most = max(self._most, os.fstat(self._fd).st_blocks * _SECTOR)
+        self._held_bytes += size
+        self._peak_bytes = max(self._peak_bytes, os.fstat(self._fd).st_blocks * _STAT_BLOCK_BYTES)
         return 0.0
 
     def stop(self) -> None:
@@ -75,8 +77,8 @@ class DiskSpaceLoad:
 
     def effect(self) -> dict[str, int]:
         """Return the bytes that could be allocated at the start, and the peak allocation."""
-        return {"asked": self._asked, "reached": self._most, "touched": self._most}
+        return {"asked": self._promised_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
     def _shrink(self, size: int) -> None:
         os.ftruncate(self._fd, size)
-        self._held = size
+        self._held_bytes = size

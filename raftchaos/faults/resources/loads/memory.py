@@ -9,68 +9,68 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftchaos.faults.resources import host_memory
-from raftchaos.faults.resources.loads import LoadFailed
+from raftchaos.faults.resources.loads import StressorError
 
-LEAST: Final = 1024 * 1024
+MIN_CHUNK_BYTES: Final = 1024 * 1024
 """The smallest allocation, unless less than this is needed to reach the target."""
-_MOST: Final = 16 * LEAST
-_LOOK: Final = 0.1
+_MAX_CHUNK_BYTES: Final = 16 * MIN_CHUNK_BYTES
+_POLL_INTERVAL_SECONDS: Final = 0.1
 
 
-class MemoryLoad:
+class MemoryStressor:
     """A stressor that allocates `bytes` of memory in chunks, as long as `floor` bytes remain available.
 
     `asked` is the amount that the fault promises to reach. It is only reported.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
-        self._wanted = int(parameters["bytes"])
-        self._asked = int(parameters["asked"])
-        self._floor = int(parameters["floor"])
+        self._target_bytes = int(parameters["bytes"])
+        self._promised_bytes = int(parameters["asked"])
+        self._floor_bytes = int(parameters["floor"])
         self._chunks: list[mmap.mmap] = []
-        self._held = 0
-        self._most = 0
-        self._pattern = os.urandom(LEAST)  # The kernel can neither compress nor share random data.
+        self._held_bytes = 0
+        self._peak_bytes = 0
+        self._pattern = os.urandom(MIN_CHUNK_BYTES)  # The kernel can neither compress nor share random data.
 
     def start(self) -> None:
         """Allocate the first chunk."""
         self.work()
-        if not self._held:
-            raise LoadFailed(f"no memory can be held: {self._floor} bytes must stay available")
+        if not self._held_bytes:
+            raise StressorError(f"no memory can be held: {self._floor_bytes} bytes must stay available")
 
     def work(self) -> float:
         """Allocate or release one chunk. A chunk takes at most half of the headroom, as others need memory too."""
-        spare_bytes = host_memory.available() - self._floor
-        missing = self._wanted - self._held
+        spare_bytes = host_memory.available_memory() - self._floor_bytes
+        missing = self._target_bytes - self._held_bytes
         if spare_bytes < 0 and self._chunks:
-            self._give_back()
+            self._release_chunk()
             return 0.0
-        size = min(_MOST, missing, spare_bytes // 2)
-        if size >= min(LEAST, missing) > 0:
-            self._take(size)
+        size = min(_MAX_CHUNK_BYTES, missing, spare_bytes // 2)
+        if size >= min(MIN_CHUNK_BYTES, missing) > 0:
+            self._allocate_chunk(size)
             return 0.0
-        return _LOOK
+        return _POLL_INTERVAL_SECONDS
 
     def stop(self) -> None:
         """Release all chunks."""
         while self._chunks:
-            self._give_back()
+            self._release_chunk()
 
     def effect(self) -> dict[str, int]:
         """Return the promised and the peak amount of memory, in bytes."""
-        return {"asked": self._asked, "reached": self._most, "touched": self._most}
+        return {"asked": self._promised_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
-    def _take(self, size: int) -> None:
+    def _allocate_chunk(self, size: int) -> None:
         chunk = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
         with contextlib.suppress(OSError):
             chunk.madvise(mmap.MADV_HUGEPAGE)  # Huge pages are released faster.
         while (remaining := size - chunk.tell()) > 0:
             chunk.write(self._pattern[:remaining])
         self._chunks.append(chunk)
-        self._held += size
-        self._most = max(self._most, self._held)
+        self._held_bytes += size
+        self._peak_bytes = max(self._peak_bytes, self._held_bytes)
 
-    def _give_back(self) -> None:
+    def _release_chunk(self) -> None:
         chunk = self._chunks.pop()
-        self._held -= len(chunk)
+        self._held_bytes -= len(chunk)
         chunk.close()

@@ -14,24 +14,24 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftchaos.faults.resources.loads import LoadFailed
+from raftchaos.faults.resources.loads import StressorError
 from raftchaos.subprocesses import starting
 
 _PR_SET_PDEATHSIG: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_STOPS_WITHIN: Final = 0.3
-_LOOK: Final = 0.01
-_CHECK: Final = 0.2
+_STOP_TIMEOUT_SECONDS: Final = 0.3
+_POLL_INTERVAL_SECONDS: Final = 0.01
+_CHECK_INTERVAL_SECONDS: Final = 0.2
 
 
-def end_with(parent: int) -> None:
+def die_with_parent(parent: int) -> None:
     """Have the kernel kill this process when its parent exits. Exit at once if the parent is already gone."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         os._exit(1)
 
 
-class Workers:
+class ForkedProcesses:
     """A group of forks of the current process, which must be single-threaded."""
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class Workers:
             self._pids.append(pid)
             return
         try:
-            end_with(parent)
+            die_with_parent(parent)
             work()
         finally:
             os._exit(1)
@@ -56,7 +56,7 @@ class Workers:
             with contextlib.suppress(ChildProcessError):
                 if os.waitpid(pid, os.WNOHANG)[0]:
                     self._pids.remove(pid)
-                    raise LoadFailed(f"process {pid} of the load has ended")
+                    raise StressorError(f"process {pid} of the load has ended")
 
     def stop(self) -> None:
         """Kill all processes and reap them, so that their resource usage is counted."""
@@ -77,45 +77,45 @@ class StressNg:
         parent = os.getpid()
         self._process = starting.start(
             ["stress-ng", "--quiet", *arguments],
-            starting.small(),
+            starting.minimal_environment(),
             stdout=subprocess.DEVNULL,
-            preexec_fn=lambda: end_with(parent),
+            preexec_fn=lambda: die_with_parent(parent),
         )
 
     def check(self) -> None:
         """Raise `StressorError` if stress-ng has exited."""
         if self._process.poll() is not None:
-            raise LoadFailed(f"stress-ng has ended with exit code {self._process.returncode}")
+            raise StressorError(f"stress-ng has ended with exit code {self._process.returncode}")
 
     def stop(self) -> None:
         """Ask stress-ng to stop. If it does not exit in time, it is killed when this process exits."""
         self._process.terminate()
-        deadline = time.monotonic() + _STOPS_WITHIN
+        deadline = time.monotonic() + _STOP_TIMEOUT_SECONDS
         while self._process.poll() is None and time.monotonic() < deadline:
-            time.sleep(_LOOK)
+            time.sleep(_POLL_INTERVAL_SECONDS)
 
 
-class BusyLoad:
+class SubprocessStressor:
     """The base class of the stressors whose work is done by subprocesses."""
 
-    _below: Workers | StressNg | None = None
+    _subprocesses: ForkedProcesses | StressNg | None = None
 
-    def begin(self, arguments: Sequence[str], tasks: Sequence[Callable[[], None]]) -> None:
+    def start_subprocesses(self, arguments: Sequence[str], tasks: Sequence[Callable[[], None]]) -> None:
         """Start stress-ng with `arguments` if it is installed, or else fork one process per task."""
-        if starting.find("stress-ng") is not None:
-            self._below = StressNg(arguments)
+        if starting.find_program("stress-ng") is not None:
+            self._subprocesses = StressNg(arguments)
             return
-        self._below = workers = Workers()
+        self._subprocesses = workers = ForkedProcesses()
         for task in tasks:
             workers.add(task)
 
     def work(self) -> float:
         """Check the subprocesses. Raises `StressorError` if one has exited."""
-        if self._below is not None:
-            self._below.check()
-        return _CHECK
+        if self._subprocesses is not None:
+            self._subprocesses.check()
+        return _CHECK_INTERVAL_SECONDS
 
     def stop(self) -> None:
         """Stop the subprocesses."""
-        if self._below is not None:
-            self._below.stop()
+        if self._subprocesses is not None:
+            self._subprocesses.stop()

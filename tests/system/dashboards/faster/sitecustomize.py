@@ -17,7 +17,7 @@ def hasten() -> None:
 
     import raftchaos.clock
     from raftchaos.clock import SystemClock
-    from raftchaos.core.measures.cells import Cell
+    from raftchaos.core.measures.cells import TrafficBucket
 
     real = SystemClock()
     wall, boot = real.wall(), real.boot()
@@ -43,15 +43,15 @@ def hasten() -> None:
 
     def translated(message: protocol.FromMain) -> protocol.FromMain:
         match message:
-            case protocol.Traffic():
-                cell = Cell.decode(message.cell)
-                return replace(message, cell=replace(cell, at=int(then(cell.at)), step=cell.step).encode())
-            case protocol.Faults():
+            case protocol.TrafficUpdate():
+                cell = TrafficBucket.decode(message.bucket)
+                return replace(message, bucket=replace(cell, at=int(then(cell.at)), step=cell.step).encode())
+            case protocol.FaultUpdate():
                 return replace(message, faults=tuple(map(moved, message.faults)))
             case protocol.ClusterEvent():
                 return replace(message, at=then(message.at))
-            case protocol.Question():
-                return replace(message, until=boot + SPEED * (message.until - boot))
+            case protocol.Query():
+                return replace(message, deadline=boot + SPEED * (message.deadline - boot))
 
     def moved(fault: KnownFault) -> KnownFault:
         start = then(int(fault.start))  # as its first requests, of which only the second is known: a minute here
@@ -70,14 +70,14 @@ def hasten() -> None:
 
     ChaosAnalytics.record_reading = kept  # type: ignore[method-assign]
 
-    take = desk.Desk.take
-    desk.Desk.take = lambda self, message: take(self, translated(message))  # type: ignore[method-assign]
-    spans.LATE *= SPEED  # type: ignore[misc]  # a cell is as late as ever, and that is minutes here
-    analytics.LATE = spans.LATE  # type: ignore[misc]
-    serving.LOOK *= SPEED  # type: ignore[misc]
-    serving.READ = SPEED / 3  # type: ignore[misc]  # a reading in each of its minutes
-    desk.LEAP *= SPEED  # type: ignore[misc]
-    desk.SAVED_EVERY *= SPEED  # type: ignore[misc]
+    take = desk.AnalystService.handle_message
+    desk.AnalystService.handle_message = lambda self, message: take(self, translated(message))  # type: ignore[method-assign]
+    spans.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]  # a cell is as late as ever, and that is minutes here
+    analytics.MAX_DELAY_SECONDS = spans.MAX_DELAY_SECONDS  # type: ignore[misc]
+    serving.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
+    serving.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]  # a reading in each of its minutes
+    desk.CLOCK_JUMP_SECONDS *= SPEED  # type: ignore[misc]
+    desk.SAVE_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
 
 
 if "raftchaos.analytics.analyst" in sys.orig_argv:

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.network_namespaces import TwoHosts, lacking
-from tests.support.host.network_observations import Make
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
+from tests.support.host.network_observations import FaultFactory
 
 HOST_TABLE = """
 table inet of_the_host {
@@ -27,7 +27,7 @@ table inet of_the_host {
 @pytest.fixture
 def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
     """Two hosts; the host of `here` has a table of its own."""
-    missing = lacking()
+    missing = missing_namespace_requirement()
     require(not missing, missing)
     made = TwoHosts()
     try:
@@ -38,14 +38,14 @@ def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
 
 
 @pytest.fixture
-async def make(hosts: TwoHosts, tmp_path: Path) -> AsyncIterator[Make]:
+async def make(hosts: TwoHosts, tmp_path: Path) -> AsyncIterator[FaultFactory]:
     """Makes faults in the namespace `here`; takes them back and compares what is there with what was."""
     before = hosts.look()
-    made: list[OneFault] = []
+    made: list[FaultDriver] = []
 
-    def one(name: str, **parameters: Any) -> OneFault:
+    def one(name: str, **parameters: Any) -> FaultDriver:
         parameters.setdefault("namespace", {"name": hosts.here})
-        made.append(OneFault(name, parameters, tmp_path))
+        made.append(FaultDriver(name, parameters, tmp_path))
         return made[-1]
 
     yield one

@@ -13,50 +13,52 @@ from raftchaos.faults.base import NodeContext
 from raftchaos.faults.network import places
 from raftchaos.faults.processes import pods
 from raftchaos.model.resolved import Pod
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
-from tests.support.host.network_observations import FOUR, SIX, Make, connects, seen
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
+from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
 
 # ---- ends
 
 
-async def test_faults_compose_and_one_leaves_the_other(hosts: TwoHosts, make: Make) -> None:
-    one, other = make("partition", hosts=FOUR, ports=PORT), make("packet_reject", hosts=SIX, ports=PORT)
+async def test_faults_compose_and_one_leaves_the_other(hosts: TwoHosts, make: FaultFactory) -> None:
+    one, other = make("partition", hosts=SERVER_IPV4, ports=PORT), make("packet_reject", hosts=SERVER_IPV6, ports=PORT)
     for fault in (one, other):
         await fault.inject()
     await one.revert()
     assert await connects(hosts)
-    assert (await seen(hosts, "connect", host=SIX, port=PORT))["said"] == "ConnectionRefusedError"
+    assert (await measure_network(hosts, "connect", host=SERVER_IPV6, port=PORT))["said"] == "ConnectionRefusedError"
     assert (await other.revert())["touched"] == 1
 
 
-async def test_a_pulse_counts_each_time(hosts: TwoHosts, make: Make) -> None:
-    fault = make("partition", hosts=FOUR)
+async def test_a_pulse_counts_each_time(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("partition", hosts=SERVER_IPV4)
     await fault.inject()
-    await seen(hosts, "datagrams", host=FOUR, port=PORT, count=3)
+    await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=3)
     assert (await fault.revert())["touched"] == 3
     await fault.again()
-    await seen(hosts, "datagrams", host=FOUR, port=PORT, count=2)
+    await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=2)
     assert (await fault.revert())["touched"] == 2
     assert (await fault.revert())["touched"] == 2, "idempotent"
 
 
 @pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
-async def test_the_reaper_takes_it_back_by_the_plan(hosts: TwoHosts, make: Make, name: str) -> None:
+async def test_the_reaper_takes_it_back_by_the_plan(hosts: TwoHosts, make: FaultFactory, name: str) -> None:
     before = hosts.look()
-    fault = make(name, hosts=FOUR, interface="wire")
+    fault = make(name, hosts=SERVER_IPV4, interface="wire")
     await fault.inject()
-    await seen(hosts, "connect", host=FOUR, port=PORT)
+    await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
     assert fault.reap()["touched"] > 0
     assert hosts.look() == before
     assert fault.reap()["touched"] == 0, "idempotent"
 
 
 @pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
-async def test_a_process_that_is_gone_leaves_its_namespace_to_be_found(hosts: TwoHosts, make: Make, name: str) -> None:
+async def test_a_process_that_is_gone_leaves_its_namespace_to_be_found(
+    hosts: TwoHosts, make: FaultFactory, name: str
+) -> None:
     before = hosts.look()
     inside = hosts.inside()
-    fault = make(name, namespace={"pid": inside.pid}, hosts=FOUR, interface="wire")
+    fault = make(name, namespace={"pid": inside.pid}, hosts=SERVER_IPV4, interface="wire")
     await fault.inject()
     assert hosts.look() != before
     inside.kill()
@@ -68,21 +70,21 @@ async def test_a_process_that_is_gone_leaves_its_namespace_to_be_found(hosts: Tw
 @pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
 async def test_a_target_that_is_gone_is_undone(tmp_path: Path, hosts: TwoHosts, name: str) -> None:
     place = {"namespace": {"name": hosts.there}}
-    fault = OneFault(name, {**place, "hosts": TwoHosts.HERE[0], "interface": "wire"}, tmp_path)
+    fault = FaultDriver(name, {**place, "hosts": TwoHosts.HERE[0], "interface": "wire"}, tmp_path)
     await fault.inject()
     hosts.run("ip", "link", "del", "wire")
     assert "touched" in await fault.revert()
     assert hosts.nft(hosts.there) == ""
-    again = OneFault("partition", {**place, "hosts": FOUR}, tmp_path)
+    again = FaultDriver("partition", {**place, "hosts": SERVER_IPV4}, tmp_path)
     await again.inject()
     hosts.close()
     assert again.reap() == {"touched": 0}
     assert (await again.revert())["touched"] == 0
 
 
-async def test_an_interface_that_was_renamed_meanwhile_loses_its_queue(hosts: TwoHosts, make: Make) -> None:
+async def test_an_interface_that_was_renamed_meanwhile_loses_its_queue(hosts: TwoHosts, make: FaultFactory) -> None:
     before = hosts.look()
-    fault = make("network_bandwidth", hosts=FOUR, interface="wire")
+    fault = make("network_bandwidth", hosts=SERVER_IPV4, interface="wire")
     await fault.inject()
     hosts.run("ip", "link", "set", "wire", "down")
     hosts.run("ip", "link", "set", "wire", "name", "thread")
@@ -96,38 +98,38 @@ async def test_an_interface_that_was_renamed_meanwhile_loses_its_queue(hosts: Tw
 
 @pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
 async def test_a_namespace_has_one_name_in_targets_however_it_is_found(
-    hosts: TwoHosts, make: Make, tmp_path: Path, name: str
+    hosts: TwoHosts, make: FaultFactory, tmp_path: Path, name: str
 ) -> None:
-    wanted = {"hosts": FOUR, "interface": "wire"}
+    wanted = {"hosts": SERVER_IPV4, "interface": "wire"}
     by_process = make(name, namespace={"pid": hosts.inside().pid}, **wanted)
     assert make(name, **wanted).resolve() == by_process.resolve()
     wanted.pop("interface", None)
     own = [{}, {"namespace": {"pid": os.getpid()}}]
     if name != "network_bandwidth":
-        assert len({OneFault(name, {**wanted, **one}, tmp_path).resolve() for one in own}) == 1
+        assert len({FaultDriver(name, {**wanted, **one}, tmp_path).resolve() for one in own}) == 1
 
 
 async def test_the_network_of_each_pod_is_a_target(
     hosts: TwoHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pids = {"a": hosts.inside().pid, "b": hosts.inside(hosts.there).pid, "node": os.getpid()}
-    monkeypatch.setattr(pods, "processes_of", lambda pod: frozenset({pids[pod.name]}))
+    monkeypatch.setattr(pods, "pod_pids", lambda pod: frozenset({pids[pod.name]}))
     two = NodeContext("here", (), pods=tuple(Pod("shop", one, f"uid-{one}", "web", "here") for one in ("a", "b")))
-    found = OneFault("partition", {}, tmp_path, node=two).resolve()
+    found = FaultDriver("partition", {}, tmp_path, node=two).resolve()
     assert [target.partition(",")[0] for target in found] == ["network:pod=shop/a", "network:pod=shop/b"]
     own = NodeContext("here", (), pods=(Pod("shop", "node", "uid", "web", "here"),))
     with pytest.raises(Refused, match="the pod shop/node uses the network of its node"):
-        OneFault("partition", {}, tmp_path, node=own).resolve()
+        FaultDriver("partition", {}, tmp_path, node=own).resolve()
 
 
 # ---- bad input: nothing is changed
 
 
-async def test_what_is_not_there_is_refused(hosts: TwoHosts, make: Make) -> None:
+async def test_what_is_not_there_is_refused(hosts: TwoHosts, make: FaultFactory) -> None:
     with pytest.raises(NotFound, match="no network interface eth9; there are: lo, wire"):
-        make("partition", hosts=FOUR, interface="eth9").resolve()
+        make("partition", hosts=SERVER_IPV4, interface="eth9").resolve()
     with pytest.raises(NotFound, match="found no network namespace /run/netns/nowhere"):
-        make("partition", hosts=FOUR, namespace={"name": "nowhere"}).resolve()
+        make("partition", hosts=SERVER_IPV4, namespace={"name": "nowhere"}).resolve()
     with pytest.raises(NotFound, match="cannot be looked up"):
         make("partition", hosts="nowhere.invalid").resolve()
 
@@ -135,32 +137,32 @@ async def test_what_is_not_there_is_refused(hosts: TwoHosts, make: Make) -> None
 async def test_a_fault_of_everything_must_be_meant(hosts: TwoHosts, tmp_path: Path) -> None:
     parameters = {"namespace": {"name": hosts.here}, "interface": "wire"}
     with pytest.raises(Refused, match="neither a host nor a port") as refused:
-        OneFault("partition", parameters, tmp_path).resolve()
+        FaultDriver("partition", parameters, tmp_path).resolve()
     assert "safety: {disarm: [selfHarm]}" in refused.value.hint
     before = hosts.look()
-    meant = OneFault("partition", parameters, tmp_path, node=NodeContext("here", (), ("selfHarm",)))
+    meant = FaultDriver("partition", parameters, tmp_path, node=NodeContext("here", (), ("selfHarm",)))
     await meant.inject()
     assert not await connects(hosts)
-    assert not await connects(hosts, SIX)
+    assert not await connects(hosts, SERVER_IPV6)
     await meant.revert()
     assert hosts.look() == before
 
 
 def test_the_own_cluster_is_not_cut_off(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
-    require(not lacking(), lacking())
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
     cluster = ("192.0.2.7:7480", "192.0.2.7:7481", "[2001:db8::7]:7481")
     for parameters in ({"hosts": "192.0.2.0/24"}, {"ports": [80, 7481]}, {"localPorts": "7000-7999"}):
         with pytest.raises(Refused, match="cut this peer off from its own cluster"):
-            OneFault("partition", parameters, tmp_path, cluster=cluster).resolve()
+            FaultDriver("partition", parameters, tmp_path, cluster=cluster).resolve()
     with pytest.raises(Refused, match="loopback"):
-        OneFault("packet_loss", {"hosts": "127.0.0.1"}, tmp_path, cluster=cluster).resolve()
-    OneFault("partition", {"hosts": "192.0.2.0/24", "ports": 5432}, tmp_path, cluster=cluster).resolve()
+        FaultDriver("packet_loss", {"hosts": "127.0.0.1"}, tmp_path, cluster=cluster).resolve()
+    FaultDriver("partition", {"hosts": "192.0.2.0/24", "ports": 5432}, tmp_path, cluster=cluster).resolve()
 
 
 def test_a_tool_of_an_injection_holds_the_lock_of_its_main(hosts: TwoHosts, tmp_path: Path) -> None:
     """Killed during it, main leaves a reaper that waits for the end of what it has started."""
     file = tmp_path / "lock"
     with file.open("w") as held:
-        for place in (places.own(), places.named(hosts.here)):
+        for place in (places.own_namespace(), places.named_namespace(hosts.here)):
             said = places.run(place, ["readlink", f"/proc/self/fd/{held.fileno()}"], fds=[held.fileno()])
             assert said.strip() == str(file)

@@ -9,34 +9,34 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.host.fault_driver import boot
+from tests.support.host.fault_driver import boot_time
 from tests.support.host.network_namespaces import PORT, TwoHosts
-from tests.support.host.network_observations import FOUR, SIX, Make, connects, seen
+from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
 
 # ---- partitions
 
 
-@pytest.mark.parametrize("host", [FOUR, SIX])
-async def test_a_partition_is_silent_counted_and_ends(hosts: TwoHosts, make: Make, host: str) -> None:
+@pytest.mark.parametrize("host", [SERVER_IPV4, SERVER_IPV6])
+async def test_a_partition_is_silent_counted_and_ends(hosts: TwoHosts, make: FaultFactory, host: str) -> None:
     fault = make("partition", hosts=host)
     assert await connects(hosts, host)
     await fault.inject()
     assert await fault.seen() == list(fault.targets)
-    lost = await seen(hosts, "datagrams", host=host, port=PORT, count=20)
+    lost = await measure_network(hosts, "datagrams", host=host, port=PORT, count=20)
     assert lost == {"sent": 20, "back": 0, "errors": []}, "to who sends them they have left"
     assert await fault.effects() | {"bytes": 0} == {"touched": 20, "packets_out": 20, "packets_in": 0, "bytes": 0}
-    assert (await seen(hosts, "connect", host=host, port=PORT))["said"] == "TimeoutError"
+    assert (await measure_network(hosts, "connect", host=host, port=PORT))["said"] == "TimeoutError"
     assert (await fault.revert())["touched"] >= 21
     assert await connects(hosts, host)
     assert await fault.seen() == []
 
 
 @pytest.mark.parametrize("direction", ["incoming", "outgoing"])
-async def test_a_partition_one_way(hosts: TwoHosts, make: Make, direction: str) -> None:
+async def test_a_partition_one_way(hosts: TwoHosts, make: FaultFactory, direction: str) -> None:
     hosts.run("ip", "netns", "exec", hosts.there, "nft", "-f", "-", text=WATCH)
-    fault = make("partition", hosts=[FOUR], direction=direction)
+    fault = make("partition", hosts=[SERVER_IPV4], direction=direction)
     await fault.inject()
-    assert (await seen(hosts, "datagrams", host=FOUR, port=PORT, count=10))["back"] == 0
+    assert (await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=10))["back"] == 0
     arrived = _counter(hosts.nft(hosts.there))
     effect = await fault.revert()
     if direction == "incoming":
@@ -58,26 +58,26 @@ def _counter(ruleset: str) -> int:
     return int(words[words.index("packets") + 1])
 
 
-async def test_only_the_packets_that_are_meant(hosts: TwoHosts, make: Make) -> None:
+async def test_only_the_packets_that_are_meant(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("partition", hosts="10.77.0.0/24", ports=[PORT, "6000-6100"], protocol="tcp", interface="wire")
     await fault.inject()
     assert not await connects(hosts)
-    assert await connects(hosts, SIX)
-    assert (await seen(hosts, "datagrams", host=FOUR, port=PORT, count=5))["back"] == 5
-    assert await seen(hosts, "pull", host=FOUR, port=PORT, seconds=0.2) > 0, "the port beside it"
+    assert await connects(hosts, SERVER_IPV6)
+    assert (await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=5))["back"] == 5
+    assert await measure_network(hosts, "pull", host=SERVER_IPV4, port=PORT, seconds=0.2) > 0, "the port beside it"
 
 
-async def test_what_this_node_serves(hosts: TwoHosts, make: Make) -> None:
+async def test_what_this_node_serves(hosts: TwoHosts, make: FaultFactory) -> None:
     hosts.serve(hosts.here, list(TwoHosts.HERE))
     fault = make("partition", localPorts=PORT)
     await fault.inject()
     assert not await connects(hosts, TwoHosts.HERE[0], where=hosts.there)
-    assert await connects(hosts, FOUR), "what this node calls"
+    assert await connects(hosts, SERVER_IPV4), "what this node calls"
     assert await connects(hosts, TwoHosts.HERE[0]), "loopback is left alone"
 
 
-async def test_what_a_revert_that_was_broken_off_counted_is_kept(hosts: TwoHosts, make: Make) -> None:
-    fault = make("packet_reject", hosts=FOUR, ports=PORT)
+async def test_what_a_revert_that_was_broken_off_counted_is_kept(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("packet_reject", hosts=SERVER_IPV4, ports=PORT)
     await fault.inject()
     assert not await connects(hosts)
     reverting = asyncio.create_task(fault.revert())
@@ -88,21 +88,21 @@ async def test_what_a_revert_that_was_broken_off_counted_is_kept(hosts: TwoHosts
     assert (await fault.revert())["touched"] >= 1
 
 
-async def test_the_kernel_ends_it_with_the_lease(hosts: TwoHosts, make: Make) -> None:
-    fault = make("partition", hosts=FOUR)
+async def test_the_kernel_ends_it_with_the_lease(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("partition", hosts=SERVER_IPV4)
     await fault.inject(lease=2.0)
-    began = boot()
-    while boot() - began < 2.5:  # as the lease keeper does
-        await fault.fault.renew(boot() + 2.0)
+    began = boot_time()
+    while boot_time() - began < 2.5:  # as the lease keeper does
+        await fault.fault.renew(boot_time() + 2.0)
         await asyncio.sleep(0.25)
     assert not await connects(hosts), "it was renewed"
-    until = boot() + 5
+    until = boot_time() + 5
     while not await connects(hosts):
-        assert boot() < until, "nobody took it back, and it goes on"
+        assert boot_time() < until, "nobody took it back, and it goes on"
     assert await fault.seen() == []
-    assert not await fault.fault.lost()
-    await fault.fault.renew(boot() + 5.0)
-    assert [target for _, target in await fault.fault.lost()] == list(fault.targets)
+    assert not await fault.fault.ended_early()
+    await fault.fault.renew(boot_time() + 5.0)
+    assert [target for _, target in await fault.fault.ended_early()] == list(fault.targets)
     assert await connects(hosts), "a lease that has ended is not extended"
 
 
@@ -117,10 +117,10 @@ async def test_the_names_of_hosts_are_looked_up_again(hosts: TwoHosts, tmp_path:
     )  # fmt: skip
     assert hosts.line(driver) == "on"
     assert await connects(hosts)
-    file.write_text(f"{FOUR} moving.test\n")
-    until = boot() + 15
+    file.write_text(f"{SERVER_IPV4} moving.test\n")
+    until = boot_time() + 15
     while await connects(hosts):
-        assert boot() < until, "the new address is not touched"
+        assert boot_time() < until, "the new address is not touched"
     assert "10.77.0.99" in hosts.nft(), "nor was the old one let go"
     assert driver.stdin is not None
     driver.stdin.close()
@@ -147,10 +147,10 @@ asyncio.run(main())
 # ---- losses and refusals
 
 
-async def test_losses_are_as_many_as_was_said(hosts: TwoHosts, make: Make) -> None:
-    fault = make("packet_loss", hosts=[FOUR], percent=30, direction="outgoing")
+async def test_losses_are_as_many_as_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("packet_loss", hosts=[SERVER_IPV4], percent=30, direction="outgoing")
     await fault.inject()
-    found = await seen(hosts, "datagrams", host=FOUR, port=PORT, count=2000)
+    found = await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=2000)
     effect = await fault.effects()
     assert found["errors"] == []
     assert 0.25 < 1 - found["back"] / 2000 < 0.35
@@ -158,37 +158,41 @@ async def test_losses_are_as_many_as_was_said(hosts: TwoHosts, make: Make) -> No
     assert effect["passed"] == found["back"]
 
 
-async def test_tcp_feels_an_outgoing_loss(hosts: TwoHosts, make: Make) -> None:
+async def test_tcp_feels_an_outgoing_loss(hosts: TwoHosts, make: FaultFactory) -> None:
     """A drop that the sender is told of would be sent again at once."""
-    fault = make("packet_loss", hosts=FOUR, ports=PORT, percent=20, direction="outgoing")
+    fault = make("packet_loss", hosts=SERVER_IPV4, ports=PORT, percent=20, direction="outgoing")
     await fault.inject()
-    slow = [trip for trip in await seen(hosts, "round_trips", host=FOUR, port=PORT, count=40) if trip > 0.15]
+    slow = [
+        trip
+        for trip in await measure_network(hosts, "round_trips", host=SERVER_IPV4, port=PORT, count=40)
+        if trip > 0.15
+    ]
     assert len(slow) >= 2, "a retransmission waits for its timer"
 
 
-async def test_a_reset_refuses_at_once(hosts: TwoHosts, make: Make) -> None:
-    fault = make("packet_reject", hosts=FOUR, ports=PORT)
+async def test_a_reset_refuses_at_once(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("packet_reject", hosts=SERVER_IPV4, ports=PORT)
     await fault.inject()
-    found = await seen(hosts, "connect", host=FOUR, port=PORT)
+    found = await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
     assert found["said"] == "ConnectionRefusedError"
     assert found["seconds"] < 0.3
     assert (await fault.revert())["touched"] == 1
 
 
 @pytest.mark.parametrize(("answer", "expected"), [("portUnreachable", "ConnectionRefusedError"), ("hostUnreachable", "OSError")])  # fmt: skip # noqa: E501
-async def test_an_icmp_answer(hosts: TwoHosts, make: Make, answer: str, expected: str) -> None:
-    fault = make("packet_reject", hosts=[FOUR, SIX], answer=answer, direction="outgoing")
+async def test_an_icmp_answer(hosts: TwoHosts, make: FaultFactory, answer: str, expected: str) -> None:
+    fault = make("packet_reject", hosts=[SERVER_IPV4, SERVER_IPV6], answer=answer, direction="outgoing")
     await fault.inject()
-    for host in (FOUR, SIX):
-        found = await seen(hosts, "connect", host=host, port=PORT, timeout=3.0)
+    for host in (SERVER_IPV4, SERVER_IPV6):
+        found = await measure_network(hosts, "connect", host=host, port=PORT, timeout=3.0)
         assert found["said"] == expected
 
 
-async def test_what_others_send_is_refused(hosts: TwoHosts, make: Make) -> None:
+async def test_what_others_send_is_refused(hosts: TwoHosts, make: FaultFactory) -> None:
     hosts.serve(hosts.here, list(TwoHosts.HERE))
     fault = make("packet_reject", localPorts=PORT, direction="incoming")
     await fault.inject()
-    found = await seen(hosts, "connect", host=TwoHosts.HERE[0], port=PORT, where=hosts.there)
+    found = await measure_network(hosts, "connect", host=TwoHosts.HERE[0], port=PORT, where=hosts.there)
     assert found["said"] == "ConnectionRefusedError"
     assert (await fault.revert())["packets_in"] == 1
 
@@ -196,16 +200,18 @@ async def test_what_others_send_is_refused(hosts: TwoHosts, make: Make) -> None:
 # ---- names
 
 
-async def test_names_cannot_be_looked_up(hosts: TwoHosts, make: Make) -> None:
-    assert (await seen(hosts, "ask_dns", server=FOUR, name="a.test"))["addresses"] == ["192.0.2.53"]
+async def test_names_cannot_be_looked_up(hosts: TwoHosts, make: FaultFactory) -> None:
+    assert (await measure_network(hosts, "ask_dns", server=SERVER_IPV4, name="a.test"))["addresses"] == ["192.0.2.53"]
     silent = make("dns_failure")
     await silent.inject()
-    assert await seen(hosts, "ask_dns", server=FOUR, name="a.test") == {"error": "TimeoutError"}
+    assert await measure_network(hosts, "ask_dns", server=SERVER_IPV4, name="a.test") == {"error": "TimeoutError"}
     assert await connects(hosts)
     assert (await silent.revert())["touched"] == 1
-    refused = make("dns_failure", mode="refused", servers=FOUR)
+    refused = make("dns_failure", mode="refused", servers=SERVER_IPV4)
     await refused.inject()
-    assert await seen(hosts, "ask_dns", server=FOUR, name="a.test") == {"error": "PermissionError"}
-    assert await seen(hosts, "ask_dns", server=FOUR, name="a.test", tcp=True) == {"error": "ConnectionRefusedError"}
-    assert (await seen(hosts, "ask_dns", server=SIX, name="a.test"))["code"] == 0, "another server"
+    assert await measure_network(hosts, "ask_dns", server=SERVER_IPV4, name="a.test") == {"error": "PermissionError"}
+    assert await measure_network(hosts, "ask_dns", server=SERVER_IPV4, name="a.test", tcp=True) == {
+        "error": "ConnectionRefusedError"
+    }
+    assert (await measure_network(hosts, "ask_dns", server=SERVER_IPV6, name="a.test"))["code"] == 0, "another server"
     assert (await refused.revert())["touched"] == 2

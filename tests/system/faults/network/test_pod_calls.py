@@ -27,11 +27,11 @@ from raftchaos.errors import Refused
 from raftchaos.faults import build_fault, pod_calls
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.network import names, nftables, places, where
-from raftchaos.identity.certificates import self_signed
-from raftchaos.model.described import nothing_touched
+from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.model.described import explain_no_effect
 from raftchaos.model.resolved import Pod
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.host.fault_driver import OneFault
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until
 
@@ -70,18 +70,18 @@ class World:
     """The pod with its init container, and the peer of its node."""
 
     def __init__(self, hosts: TwoHosts, folder: Path, provider: Path) -> None:
-        self.hosts, self.provider, self.place = hosts, provider, places.named(hosts.here)
-        self.volume = pod_calls.volume_of(POD)
+        self.hosts, self.provider, self.place = hosts, provider, places.named_namespace(hosts.here)
+        self.volume = pod_calls.certificate_volume(POD)
         self.volume.mkdir(parents=True)
         made = CliRunner().invoke(command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca", str(provider)])
         assert made.exit_code == 0, made.exception
-        self.host = Host(ProxyProcess(folder / "proxy", SystemClock()), folder)
-        self.faults: list[OneFault] = []
+        self.host = Host(ProxySupervisor(folder / "proxy", SystemClock()), folder)
+        self.faults: list[FaultDriver] = []
         self.connections = contextlib.ExitStack()
 
-    def fault(self, name: str, calls: str = PAY, **parameters: Any) -> OneFault:
+    def fault(self, name: str, calls: str = PAY, **parameters: Any) -> FaultDriver:
         node = NodeContext("here", (), pods=(POD,))
-        made = OneFault(name, {"calls": calls, **parameters}, self.host.data_dir, node=node)
+        made = FaultDriver(name, {"calls": calls, **parameters}, self.host.data_dir, node=node)
         made.fault = build_fault(self.host, name)
         self.faults.append(made)
         return made
@@ -91,7 +91,7 @@ class World:
         trusted = self.provider if pinned else self.volume / "trusted" / "ca-certificates.crt"
         connection = http.client.HTTPConnection(host)
         self.connections.callback(connection.close)
-        with places.inside(self.place, lambda: socket.create_connection((address, 443), 10)) as sock:
+        with places.call_in(self.place, lambda: socket.create_connection((address, 443), 10)) as sock:
             connection.sock = ssl.create_default_context(cafile=trusted).wrap_socket(sock, server_hostname=host)
         return connection
 
@@ -116,10 +116,10 @@ def is_closed(connection: http.client.HTTPConnection, seconds: float = 0) -> boo
 def provider(hosts: TwoHosts, tmp_path: Path) -> Iterator[Path]:
     """Its certificate."""
     file = tmp_path / "provider.pem"
-    file.write_bytes(b"".join(self_signed([PAY, MAIL, OTHER])))
+    file.write_bytes(b"".join(create_server_certificate([PAY, MAIL, OTHER])))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(file)
-    with places.inside(places.named(hosts.there), lambda: Server(("::", 443), Provider)) as server:
+    with places.call_in(places.named_namespace(hosts.there), lambda: Server(("::", 443), Provider)) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield file
@@ -131,11 +131,13 @@ async def world(
     hosts: TwoHosts, provider: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[World]:
     """Whatever a test does, nothing is left in the pod's network or of its keys."""
-    monkeypatch.setattr(pod_calls, "PODS", tmp_path / "pods")
-    monkeypatch.setattr(where, "places_of", lambda *_: [replace(places.named(hosts.here), pod=str(POD))])
-    monkeypatch.setattr(names, "look_up_now", lambda _: [ip_network(V4)])
+    monkeypatch.setattr(pod_calls, "KUBELET_PODS_DIRECTORY", tmp_path / "pods")
+    monkeypatch.setattr(
+        where, "resolve_namespaces", lambda *_: [replace(places.named_namespace(hosts.here), pod=str(POD))]
+    )
+    monkeypatch.setattr(names, "resolve_names_blocking", lambda _: [ip_network(V4)])
     made, before = World(hosts, tmp_path, provider), hosts.look()
-    assert isinstance(made.host.proxy, ProxyProcess)
+    assert isinstance(made.host.proxy, ProxySupervisor)
     await made.host.proxy.start()
     try:
         with made.connections:
@@ -183,7 +185,7 @@ async def test_the_run_says_which_connections_escape(world: World) -> None:
     unknown, fault = world.connect(address=V6), world.fault("http_error", statusCode=503)
     await fault.inject()
     assert await asyncio.to_thread(status, unknown) == 200
-    told = nothing_touched(None, fault.targets[0], await fault.revert())
+    told = explain_no_effect(None, fault.targets[0], await fault.revert())
     assert told == "calls may have escaped the fault on 1 connection that the pod had before"
     assert status(unknown) == 200
 
@@ -205,7 +207,7 @@ async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_
         while not (await fault.effects()).get("unread_pinned"):  # noqa: ASYNC110 - another process counts it
             await asyncio.sleep(0.02)
     assert [world.ask(pinned=True) for _ in range(3)] == [200] * 3
-    told = nothing_touched(None, fault.targets[0], await fault.revert())
+    told = explain_no_effect(None, fault.targets[0], await fault.revert())
     assert told == "the fault could not touch 4 connections whose client refused the certificate of the proxy"
 
 
@@ -230,14 +232,16 @@ async def test_handshakes_fail(world: World) -> None:
 
 
 async def test_the_proxy_verifies_the_service_and_serves_no_stranger(world: World) -> None:
-    (world.volume / "keys" / "authorities").write_bytes(self_signed([PAY])[1])
+    (world.volume / "keys" / "authorities").write_bytes(create_server_certificate([PAY])[1])
     await world.fault("latency", latencyMs=1).inject()
     with pytest.raises((OSError, http.client.HTTPException)):
         world.ask()
     (port,) = world.host.pod_ports.values()
     assert port.listener is not None
     own = TwoHosts.HERE[0], port.listener.getsockname()[1]
-    with places.inside(places.named(world.hosts.there), lambda: socket.create_connection(own, 10)) as stranger:
+    with places.call_in(
+        places.named_namespace(world.hosts.there), lambda: socket.create_connection(own, 10)
+    ) as stranger:
         stranger.sendall(b"GET / HTTP/1.1\r\n\r\n")
         with pytest.raises(ConnectionResetError):
             stranger.recv(1)
@@ -257,7 +261,7 @@ async def test_the_lease_and_the_undo_plan_end_it_without_main(world: World) -> 
     kept = world.connect(OTHER)
     assert (status(kept), world.ask()) == (200, 503)
     step = fault.plan[-1]
-    assert not places.inside(world.place, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
+    assert not places.call_in(world.place, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
     wait_until(lambda: "expires" not in world.hosts.nft(), 10, "the lease has ended for the kernel")
     assert (status(kept), world.ask(pinned=True)) == (200, 200)
     assert fault.reap()["touched"] == 1

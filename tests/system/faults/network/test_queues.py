@@ -10,32 +10,34 @@ import pytest
 
 from raftchaos.errors import Refused, UsageError
 from raftchaos.faults import needs
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.netem_checks import Checks
-from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
-from tests.support.host.network_observations import FOUR, SIX, Make, connects, seen
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.netem_checks import NetemChecks
+from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
+from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
 
 
-async def test_what_goes_out_is_as_slow_as_was_said(hosts: TwoHosts, make: Make) -> None:
-    fault = make("network_bandwidth", ports=f"{PORT}-{PORT + 2}", hosts=FOUR, interface="wire", kilobytesPerSecond=400, direction="outgoing")  # fmt: skip # noqa: E501
+async def test_what_goes_out_is_as_slow_as_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("network_bandwidth", ports=f"{PORT}-{PORT + 2}", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=400, direction="outgoing")  # fmt: skip # noqa: E501
     await fault.inject()
     assert fault.targets == (f"interface:netns={hosts.inode},wire",)
-    found = await seen(hosts, "push", host=FOUR, port=PORT, seconds=3.0)
+    found = await measure_network(hosts, "push", host=SERVER_IPV4, port=PORT, seconds=3.0)
     assert 400_000 * 0.8 < found < 400_000 * 1.02, "headers count, too"
     assert (await fault.effects())["bytes"] > 900_000
-    assert await seen(hosts, "push", host=SIX, port=PORT, seconds=0.5) > 1_000_000, "another host"
+    assert await measure_network(hosts, "push", host=SERVER_IPV6, port=PORT, seconds=0.5) > 1_000_000, "another host"
     assert (await fault.revert())["touched"] > 0
 
 
-async def test_a_very_slow_link_carries_what_was_said(hosts: TwoHosts, make: Make) -> None:
+async def test_a_very_slow_link_carries_what_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
     """Its queue is shorter than what the kernel hands over at once."""
-    await make("network_bandwidth", hosts=FOUR, interface="wire", kilobytesPerSecond=64, direction="outgoing").inject()
-    found = await seen(hosts, "push", host=FOUR, port=PORT, seconds=6.0)
+    await make(
+        "network_bandwidth", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=64, direction="outgoing"
+    ).inject()
+    found = await measure_network(hosts, "push", host=SERVER_IPV4, port=PORT, seconds=6.0)
     assert 64_000 * 0.8 < found < 64_000 * 1.1
 
 
-async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: Make) -> None:
-    fault = make("network_bandwidth", hosts=FOUR, interface="wire", kilobytesPerSecond=1_000_000)
+async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("network_bandwidth", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=1_000_000)
     await fault.inject()
     assert await connects(hosts)
     effect = await fault.revert()
@@ -43,35 +45,35 @@ async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: 
     assert effect["touched"] == 0
 
 
-async def test_what_comes_in_is_as_slow_as_was_said(hosts: TwoHosts, make: Make) -> None:
-    fault = make("network_bandwidth", hosts=FOUR, interface="wire", kilobytesPerSecond=400, direction="incoming")
+async def test_what_comes_in_is_as_slow_as_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("network_bandwidth", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=400, direction="incoming")
     await fault.inject()
-    found = await seen(hosts, "pull", host=FOUR, port=PORT, seconds=5.0, after=2.0)
+    found = await measure_network(hosts, "pull", host=SERVER_IPV4, port=PORT, seconds=5.0, after=2.0)
     assert 400_000 * 0.7 < found < 400_000 * 1.1
     assert "htb" not in hosts.look(), "no queue is needed for it"
     assert (await fault.effects())["dropped"] > 0
-    assert await seen(hosts, "pull", host=SIX, port=PORT, seconds=0.5) > 1_000_000
+    assert await measure_network(hosts, "pull", host=SERVER_IPV6, port=PORT, seconds=0.5) > 1_000_000
 
 
-async def test_a_queue_of_the_host_is_never_replaced(hosts: TwoHosts, make: Make) -> None:
+async def test_a_queue_of_the_host_is_never_replaced(hosts: TwoHosts, make: FaultFactory) -> None:
     words = "tc qdisc add dev wire root handle 7: tbf rate 10mbit burst 32k latency 1s"
     hosts.run(*words.split())
     before = hosts.look()
     with pytest.raises(Refused, match=r"wire already has a custom queueing discipline \(tbf 7: root\)"):
-        await make("network_bandwidth", hosts=FOUR, interface="wire").inject()
+        await make("network_bandwidth", hosts=SERVER_IPV4, interface="wire").inject()
     assert hosts.look() == before
     hosts.run("tc", "qdisc", "del", "dev", "wire", "root")
 
 
-async def test_a_queue_that_somebody_deletes_is_told(hosts: TwoHosts, make: Make) -> None:
-    fault = make("network_bandwidth", hosts=FOUR)
+async def test_a_queue_that_somebody_deletes_is_told(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("network_bandwidth", hosts=SERVER_IPV4)
     await fault.inject()
-    assert not await fault.fault.lost()
+    assert not await fault.fault.ended_early()
     hosts.run("tc", "qdisc", "del", "dev", "wire", "root")
-    assert list((await fault.fault.lost()).values()) == ["its queueing discipline was deleted"]
+    assert list((await fault.fault.ended_early()).values()) == ["its queueing discipline was deleted"]
 
 
-async def test_the_interface_is_that_which_leads_to_the_hosts(hosts: TwoHosts, make: Make) -> None:
+async def test_the_interface_is_that_which_leads_to_the_hosts(hosts: TwoHosts, make: FaultFactory) -> None:
     def chosen(**wanted: Any) -> list[str]:
         return [target.rpartition(",")[2] for target in make("network_bandwidth", **wanted).resolve()]
 
@@ -82,24 +84,24 @@ async def test_the_interface_is_that_which_leads_to_the_hosts(hosts: TwoHosts, m
     hosts.run("ip", "route", "add", "default", "dev", "far")
     try:
         assert chosen(ports=PORT) == ["far"]
-        assert chosen(hosts=[FOUR, SIX]) == ["wire"]
+        assert chosen(hosts=[SERVER_IPV4, SERVER_IPV6]) == ["wire"]
         assert chosen(hosts="192.0.2.1") == ["far"]
         assert chosen(hosts="10.0.0.0/8") == ["far", "wire"]
-        assert chosen(hosts=["fe00::1", FOUR]) == ["wire"], "an address to which nothing leads is left out"
+        assert chosen(hosts=["fe00::1", SERVER_IPV4]) == ["wire"], "an address to which nothing leads is left out"
     finally:
         hosts.run("ip", "link", "del", "far")
 
 
-@pytest.mark.parametrize("check", Checks.NAMES)
+@pytest.mark.parametrize("check", NetemChecks.NAMES)
 async def test_netem(hosts: TwoHosts, tmp_path: Path, require: Callable[[bool, str], None], check: str) -> None:
-    require(not needs.lacks("netem"), "netem in the kernel")
-    await getattr(Checks(hosts, tmp_path), check)()
+    require(not needs.check_requirement("netem"), "netem in the kernel")
+    await getattr(NetemChecks(hosts, tmp_path), check)()
 
 
 def test_without_netem_it_says_what_to_use(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
-    require(not lacking(), lacking())
-    problem = OneFault("network_delay", {}, tmp_path).fault.why_not()
-    if needs.lacks("netem"):
+    require(not missing_namespace_requirement(), missing_namespace_requirement())
+    problem = FaultDriver("network_delay", {}, tmp_path).fault.unsupported_reason()
+    if needs.check_requirement("netem"):
         assert problem is not None
         assert problem.startswith("this kernel cannot delay packets; use the proxy")
     else:

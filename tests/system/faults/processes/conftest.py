@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.host.target_processes import Stage
+from tests.support.host.target_processes import TargetProcesses
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> Iterator[Stage]:
+def stage(tmp_path: Path) -> Iterator[TargetProcesses]:
     """No process yet."""
-    made = Stage(tmp_path)
+    made = TargetProcesses(tmp_path)
     yield made
     made.close()

@@ -14,8 +14,8 @@ import psutil
 import pytest
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from tests.support.host.fault_driver import KEY, OneFault
-from tests.support.host.target_processes import SLEEPER, Stage
+from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
+from tests.support.host.target_processes import SLEEPER_SCRIPT, TargetProcesses
 from tests.support.waiting import until
 
 
@@ -26,21 +26,21 @@ def command_of(folder: Path, name: str, text: str) -> None:
     script.chmod(0o755)
 
 
-async def forgotten(fault: OneFault) -> None:
+async def forgotten(fault: FaultDriver) -> None:
     """Ends its use as the executor does, and waits until its command is reaped: that may outlast the restart, and
     Python warns of a process that nobody has waited for."""
     for target in fault.targets:
-        await fault.fault.forget(KEY, target)
+        await fault.fault.forget(INJECTION_KEY, target)
     await until(lambda: not any(each.name() == "timeout" for each in psutil.Process().children()), 60)
 
 
-async def test_a_command_restarts_and_the_processes_tell(stage: Stage, tmp_path: Path) -> None:
+async def test_a_command_restarts_and_the_processes_tell(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     plugins = tmp_path / "plugins"
     plugins.mkdir()
     command_of(plugins, "restart-it", "import os, signal, sys; os.kill(int(sys.argv[1]), signal.SIGTERM)")
-    wanted = {"command": ["restart-it", str(child.pid)], "commandLine": f"*{SLEEPER} {stage.word}"}
-    fault = OneFault("process_restart", wanted, tmp_path, plugins=plugins)
+    wanted = {"command": ["restart-it", str(child.pid)], "commandLine": f"*{SLEEPER_SCRIPT} {stage.word}"}
+    fault = FaultDriver("process_restart", wanted, tmp_path, plugins=plugins)
     assert fault.resolve() == ("command:restart-it",)
     await fault.inject()
     assert child.wait(5) == -signal.SIGTERM
@@ -48,23 +48,25 @@ async def test_a_command_restarts_and_the_processes_tell(stage: Stage, tmp_path:
     await forgotten(fault)
 
 
-async def test_a_command_that_outlives_its_run_leaves_no_zombie(stage: Stage, tmp_path: Path) -> None:
+async def test_a_command_that_outlives_its_run_leaves_no_zombie(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
     command_of(tmp_path, "slow", "import time; time.sleep(1.5)")
-    fault = OneFault("process_restart", {"command": ["slow"], "commandLine": stage.pattern}, tmp_path, plugins=tmp_path)
+    fault = FaultDriver(
+        "process_restart", {"command": ["slow"], "commandLine": stage.pattern}, tmp_path, plugins=tmp_path
+    )
     await fault.inject()
     (command,) = [each for each in psutil.Process().children() if each.name() == "timeout"]
     await forgotten(fault)
     assert not command.is_running()
 
 
-async def test_a_command_that_does_nothing_has_touched_nothing(stage: Stage, tmp_path: Path) -> None:
+async def test_a_command_that_does_nothing_has_touched_nothing(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
     command_of(tmp_path, "idle", "")
     command_of(tmp_path, "broken", "raise SystemExit(3)")
     for name in ("idle", "broken"):
         wanted = {"command": [name], "commandLine": stage.pattern}
-        fault = OneFault("process_restart", wanted, tmp_path, plugins=tmp_path)
+        fault = FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path)
         if name == "idle":
             await fault.inject()
             assert await fault.revert() == {"restarted": 0, "touched": 0}
@@ -73,17 +75,17 @@ async def test_a_command_that_does_nothing_has_touched_nothing(stage: Stage, tmp
                 await fault.inject()
 
 
-def test_only_commands_that_the_operator_allows_run(stage: Stage, tmp_path: Path) -> None:
+def test_only_commands_that_the_operator_allows_run(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
     wanted = {"command": ["true"], "commandLine": stage.pattern}
     with pytest.raises(Refused, match="runs no commands of experiments"):
-        OneFault("process_restart", wanted, tmp_path).resolve()
+        FaultDriver("process_restart", wanted, tmp_path).resolve()
     with pytest.raises(Refused, match=r"the command true is not run: .*No such file"):
-        OneFault("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
+        FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
     command_of(tmp_path, "true", "")
     (tmp_path / "true").chmod(0o777)
     with pytest.raises(Refused, match=r"the command true is not run: .*can be changed by other users"):
-        OneFault("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
+        FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
 
 
 @pytest.fixture
@@ -109,8 +111,8 @@ def main_pid(unit: str) -> str:
 
 async def test_a_unit_is_restarted(unit: str, tmp_path: Path) -> None:
     before = main_pid(unit)
-    fault = OneFault("process_restart", {"unit": unit}, tmp_path)
-    assert fault.fault.why_not() is None
+    fault = FaultDriver("process_restart", {"unit": unit}, tmp_path)
+    assert fault.fault.unsupported_reason() is None
     assert fault.resolve() == (f"unit:{unit}",)
     await fault.inject()
     while (await fault.effects())["restarted"] == 0:  # noqa: ASYNC110 - the timeout of the test bounds it
@@ -119,6 +121,6 @@ async def test_a_unit_is_restarted(unit: str, tmp_path: Path) -> None:
     await forgotten(fault)
     assert main_pid(unit) not in (before, "0")
     with pytest.raises(NotFound, match="has no unit"):
-        OneFault("process_restart", {"unit": "raftchaos-none.service"}, tmp_path).resolve()
+        FaultDriver("process_restart", {"unit": "raftchaos-none.service"}, tmp_path).resolve()
     with pytest.raises(Refused, match="this peer itself runs in"):
-        OneFault("process_restart", {"unit": unit}, tmp_path, own=frozenset({int(main_pid(unit))})).resolve()
+        FaultDriver("process_restart", {"unit": unit}, tmp_path, own=frozenset({int(main_pid(unit))})).resolve()

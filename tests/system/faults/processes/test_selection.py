@@ -13,8 +13,8 @@ import psutil
 import pytest
 
 from raftchaos.errors import NotFound, Refused
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.target_processes import Stage, state, target
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.target_processes import TargetProcesses, process_state, target_name
 from tests.support.services.containerd import Containerd, container
 from tests.support.waiting import until
 
@@ -23,22 +23,22 @@ __all__ = ["container"]  # a fixture
 # ---- who is meant
 
 
-async def test_by_pid_file(stage: Stage, tmp_path: Path) -> None:
+async def test_by_pid_file(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     file = tmp_path / "daemon.pid"
     with pytest.raises(NotFound, match="found no PID file"):
-        OneFault("process_kill", {"pidFile": str(file)}, tmp_path).resolve()
+        FaultDriver("process_kill", {"pidFile": str(file)}, tmp_path).resolve()
     file.write_text("none\n")
     with pytest.raises(Refused, match="does not begin with a number"):
-        OneFault("process_kill", {"pidFile": str(file)}, tmp_path).resolve()
+        FaultDriver("process_kill", {"pidFile": str(file)}, tmp_path).resolve()
     file.write_text(f"{child.pid}\n")
-    assert OneFault("process_kill", {"pidFile": str(file)}, tmp_path).resolve() == (target(child),)
+    assert FaultDriver("process_kill", {"pidFile": str(file)}, tmp_path).resolve() == (target_name(child),)
     file.write_text("1\n")
     with pytest.raises(Refused, match="init"):
-        OneFault("process_kill", {"pidFile": str(file)}, tmp_path).resolve()
+        FaultDriver("process_kill", {"pidFile": str(file)}, tmp_path).resolve()
 
 
-def test_a_dry_run_names_the_processes(stage: Stage, tmp_path: Path) -> None:
+def test_a_dry_run_names_the_processes(stage: TargetProcesses, tmp_path: Path) -> None:
     """A pattern such as python3* may match more than was meant."""
     children = [stage.start(), stage.start()]
     named = [f"{child.pid} ({Path(f'/proc/{child.pid}/comm').read_text().strip()})" for child in children]
@@ -50,7 +50,7 @@ def test_a_dry_run_names_the_processes(stage: Stage, tmp_path: Path) -> None:
         ("process_pause", {}, [f"stops {one}" for one in named]),
         ("file_descriptors", {}, [f"limits {one}" for one in named]),
     ):
-        assert sorted(OneFault(name, {**by_word, **parameters}, tmp_path).foretell()) == sorted(said)
+        assert sorted(FaultDriver(name, {**by_word, **parameters}, tmp_path).foretell()) == sorted(said)
 
 
 LISTENER = """
@@ -61,39 +61,39 @@ print("up", flush=True); time.sleep(600)
 """
 
 
-async def test_by_listening_port(stage: Stage, tmp_path: Path) -> None:
+async def test_by_listening_port(stage: TargetProcesses, tmp_path: Path) -> None:
     place = tmp_path / "port"
     child = stage.start(code=LISTENER, env={**os.environ, "PORT": str(place)})
     port = int(place.read_text())
     with socket.create_connection(("127.0.0.1", port)):  # a client of it is not meant
-        assert OneFault("process_kill", {"port": port}, tmp_path).resolve() == (target(child),)
+        assert FaultDriver("process_kill", {"port": port}, tmp_path).resolve() == (target_name(child),)
     with pytest.raises(NotFound, match="found no process for port=1"):
-        OneFault("process_kill", {"port": 1}, tmp_path).resolve()
+        FaultDriver("process_kill", {"port": 1}, tmp_path).resolve()
 
 
-async def test_by_name(stage: Stage, tmp_path: Path) -> None:
+async def test_by_name(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     name = psutil.Process(child.pid).name()
     both = {"name": f"{name[:4]}*", "commandLine": stage.pattern}
-    assert OneFault("process_kill", both, tmp_path).resolve() == (target(child),)
+    assert FaultDriver("process_kill", both, tmp_path).resolve() == (target_name(child),)
     with pytest.raises(NotFound):
-        OneFault("process_kill", {**both, "name": "nginx"}, tmp_path).resolve()
+        FaultDriver("process_kill", {**both, "name": "nginx"}, tmp_path).resolve()
 
 
 @pytest.mark.parametrize("name", ["process_kill", "process_pause", "file_descriptors"])
-def test_a_pattern_that_matches_the_peer_is_refused(name: str, stage: Stage, tmp_path: Path) -> None:
+def test_a_pattern_that_matches_the_peer_is_refused(name: str, stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     with pytest.raises(Refused, match="matches this peer itself"):
-        OneFault(name, {"name": "*"}, tmp_path).resolve()
+        FaultDriver(name, {"name": "*"}, tmp_path).resolve()
     with pytest.raises(Refused, match="matches this peer itself"):
-        OneFault(name, {"commandLine": stage.pattern}, tmp_path, own=frozenset({child.pid})).resolve()
-    assert state(child) in "RS"
+        FaultDriver(name, {"commandLine": stage.pattern}, tmp_path, own=frozenset({child.pid})).resolve()
+    assert process_state(child) in "RS"
 
 
 def test_threads_of_the_kernel_are_never_meant(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(psutil.pid_exists(2) and psutil.Process(2).name() == "kthreadd", "a host's own processes (no container)")
     with pytest.raises(NotFound, match="only threads of the kernel"):
-        OneFault("process_kill", {"name": "kthreadd"}, tmp_path).resolve()
+        FaultDriver("process_kill", {"name": "kthreadd"}, tmp_path).resolve()
 
 
 UNPRIVILEGED = """
@@ -136,7 +136,7 @@ def test_the_first_process_of_a_container_may_have_a_higher_number(require: Call
     ("name", "capability"), [("process_kill", "CAP_KILL"), ("file_descriptors", "CAP_SYS_RESOURCE")]
 )
 def test_without_the_permission_it_says_which(
-    name: str, capability: str, stage: Stage, tmp_path: Path, require: Callable[[bool, str], None]
+    name: str, capability: str, stage: TargetProcesses, tmp_path: Path, require: Callable[[bool, str], None]
 ) -> None:
     require(os.geteuid() == 0, "the permission to become another user (run as root)")
     child = stage.start()
@@ -154,15 +154,15 @@ def test_without_the_permission_it_says_which(
 async def test_the_processes_of_a_container(container: Containerd, tmp_path: Path) -> None:
     wanted = {"container": container.name[:12]}
     first = f"process:{container.pid}"
-    assert OneFault("process_pause", wanted, tmp_path).resolve() == (first,)
-    assert OneFault("process_pause", {**wanted, "port": 8080}, tmp_path).resolve() == (first,)
+    assert FaultDriver("process_pause", wanted, tmp_path).resolve() == (first,)
+    assert FaultDriver("process_pause", {**wanted, "port": 8080}, tmp_path).resolve() == (first,)
     with pytest.raises(NotFound):
-        OneFault("process_pause", {**wanted, "name": "nginx"}, tmp_path).resolve()
-    pause = OneFault("process_pause", wanted, tmp_path)
+        FaultDriver("process_pause", {**wanted, "name": "nginx"}, tmp_path).resolve()
+    pause = FaultDriver("process_pause", wanted, tmp_path)
     await pause.inject()
     assert psutil.Process(container.pid).status() == psutil.STATUS_STOPPED
     await pause.revert()
-    kill = OneFault("process_kill", wanted, tmp_path)
+    kill = FaultDriver("process_kill", wanted, tmp_path)
     await kill.inject()
     await until(lambda: not container.running())
     assert (await kill.revert())["touched"] == 1

@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import Refused
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.target_processes import Stage, state, target
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.target_processes import TargetProcesses, process_state, target_name
 from tests.support.waiting import until
 
 # ---- kill
 
 
-async def test_every_selected_process_is_killed_and_no_other(stage: Stage, tmp_path: Path) -> None:
+async def test_every_selected_process_is_killed_and_no_other(stage: TargetProcesses, tmp_path: Path) -> None:
     victims, other = [stage.start("a"), stage.start("b")], stage.start("c")
-    fault = OneFault("process_kill", {"commandLine": f"*{stage.word} [ab]"}, tmp_path)
-    assert fault.resolve() == tuple(sorted(map(target, victims)))
+    fault = FaultDriver("process_kill", {"commandLine": f"*{stage.word} [ab]"}, tmp_path)
+    assert fault.resolve() == tuple(sorted(map(target_name, victims)))
     await fault.inject()
     assert [child.wait(5) for child in victims] == [-signal.SIGKILL] * 2
     assert other.poll() is None
@@ -26,31 +26,31 @@ async def test_every_selected_process_is_killed_and_no_other(stage: Stage, tmp_p
     assert fault.plan == []
 
 
-async def test_any_signal_is_sent(stage: Stage, tmp_path: Path) -> None:
+async def test_any_signal_is_sent(stage: TargetProcesses, tmp_path: Path) -> None:
     code = "import signal, time; signal.signal(signal.SIGHUP, lambda *_: print('hup', flush=True)); print('up', flush=True)\nwhile True: time.sleep(60)"  # noqa: E501
     child = stage.start(code=code)
-    fault = OneFault("process_kill", {"commandLine": stage.pattern, "signal": "HUP"}, tmp_path)
+    fault = FaultDriver("process_kill", {"commandLine": stage.pattern, "signal": "HUP"}, tmp_path)
     await fault.inject()
     assert child.stdout is not None
     assert child.stdout.readline() == b"hup\n"
     assert child.poll() is None
 
 
-async def test_another_process_with_the_number_is_not_killed(stage: Stage, tmp_path: Path) -> None:
+async def test_another_process_with_the_number_is_not_killed(stage: TargetProcesses, tmp_path: Path) -> None:
     first, second = stage.start("first"), stage.start("second")
-    fault = OneFault("process_kill", {"commandLine": f"*{stage.word} first"}, tmp_path)
+    fault = FaultDriver("process_kill", {"commandLine": f"*{stage.word} first"}, tmp_path)
     fault.targets = fault.resolve()
     fault.fault.undo_steps("k", fault.targets[0])
-    fault.fault._starts["task/1/0/here/1#0", target(second)] = 1  # type: ignore[attr-defined]
-    fault.targets = (target(second),)
+    fault.fault._starts["task/1/0/here/1#0", target_name(second)] = 1  # type: ignore[attr-defined]
+    fault.targets = (target_name(second),)
     await fault.again()
     assert await fault.revert() == {"signalled": 0, "touched": 0}
     assert second.poll() is None
     assert first.poll() is None
 
 
-async def test_a_repeated_kill_finds_who_came_after(stage: Stage, tmp_path: Path) -> None:
-    fault = OneFault("process_kill", {"commandLine": stage.pattern, "every": {"seconds": 1}}, tmp_path)
+async def test_a_repeated_kill_finds_who_came_after(stage: TargetProcesses, tmp_path: Path) -> None:
+    fault = FaultDriver("process_kill", {"commandLine": stage.pattern, "every": {"seconds": 1}}, tmp_path)
     first = stage.start()
     assert fault.resolve() == (f"processes:commandLine={stage.pattern}",)
     await fault.inject()
@@ -64,9 +64,9 @@ async def test_a_repeated_kill_finds_who_came_after(stage: Stage, tmp_path: Path
     assert (await fault.revert())["signalled"] == 1
 
 
-async def test_of_many_some_are_drawn_by_the_seed(stage: Stage, tmp_path: Path) -> None:
+async def test_of_many_some_are_drawn_by_the_seed(stage: TargetProcesses, tmp_path: Path) -> None:
     children = [stage.start(str(number)) for number in range(4)]
-    fault = OneFault("process_kill", {"commandLine": stage.pattern, "count": 1}, tmp_path)
+    fault = FaultDriver("process_kill", {"commandLine": stage.pattern, "count": 1}, tmp_path)
     await fault.inject(seed=1)
     await until(lambda: any(child.poll() is not None for child in children))
     assert sum(child.poll() is None for child in children) == 3
@@ -76,42 +76,42 @@ async def test_of_many_some_are_drawn_by_the_seed(stage: Stage, tmp_path: Path) 
 # ---- pause
 
 
-async def test_a_paused_process_stands_and_goes_on(stage: Stage, tmp_path: Path) -> None:
+async def test_a_paused_process_stands_and_goes_on(stage: TargetProcesses, tmp_path: Path) -> None:
     child, other = stage.start("one"), stage.start("two")
-    fault = OneFault("process_pause", {"commandLine": f"*{stage.word} one"}, tmp_path)
+    fault = FaultDriver("process_pause", {"commandLine": f"*{stage.word} one"}, tmp_path)
     await fault.inject()
-    assert state(child) == "T"
-    assert state(other) in "RS"
-    assert await fault.seen() == [target(child)]
+    assert process_state(child) == "T"
+    assert process_state(other) in "RS"
+    assert await fault.seen() == [target_name(child)]
     assert (await fault.effects())["touched"] == 1
     effect = await fault.revert()
-    assert state(child) in "RS"
+    assert process_state(child) in "RS"
     assert (effect["signalled"], effect["touched"]) == (1, 1)
     assert await fault.seen() == []
     await fault.again()  # the next pulse
-    assert state(child) == "T"
+    assert process_state(child) == "T"
     await fault.revert()
-    assert state(child) in "RS"
+    assert process_state(child) in "RS"
 
 
-async def test_a_process_that_somebody_lets_go_on_is_told(stage: Stage, tmp_path: Path) -> None:
+async def test_a_process_that_somebody_lets_go_on_is_told(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
-    fault = OneFault("process_pause", {"commandLine": stage.pattern}, tmp_path)
+    fault = FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path)
     await fault.inject()
-    assert not await fault.fault.lost()
+    assert not await fault.fault.ended_early()
     child.send_signal(signal.SIGCONT)
-    await until(lambda: state(child) != "T")
-    assert [lost for _, lost in await fault.fault.lost()] == [target(child)]
+    await until(lambda: process_state(child) != "T")
+    assert [lost for _, lost in await fault.fault.ended_early()] == [target_name(child)]
     await fault.revert()
-    assert not await fault.fault.lost()
+    assert not await fault.fault.ended_early()
 
 
-async def test_the_reaper_lets_it_go_on(stage: Stage, tmp_path: Path) -> None:
+async def test_the_reaper_lets_it_go_on(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
-    fault = OneFault("process_pause", {"commandLine": stage.pattern}, tmp_path)
+    fault = FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path)
     await fault.inject()
     assert fault.reap() == {"signalled": 1, "touched": 1}
-    assert state(child) in "RS"
+    assert process_state(child) in "RS"
     assert fault.reap() == {"touched": 0}
     child.kill()
     child.wait()
@@ -119,10 +119,10 @@ async def test_the_reaper_lets_it_go_on(stage: Stage, tmp_path: Path) -> None:
     assert (await fault.revert())["touched"] == 1  # it did stand
 
 
-async def test_what_stands_already_is_refused(stage: Stage, tmp_path: Path) -> None:
+async def test_what_stands_already_is_refused(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     child.send_signal(signal.SIGSTOP)
-    await until(lambda: state(child) == "T")
+    await until(lambda: process_state(child) == "T")
     with pytest.raises(Refused, match="is paused already"):
-        OneFault("process_pause", {"commandLine": stage.pattern}, tmp_path).resolve()
-    assert state(child) == "T"
+        FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path).resolve()
+    assert process_state(child) == "T"

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 
 SLEEPER = """
 import os, signal, sys
@@ -48,7 +48,7 @@ async def test_what_a_signal_does(does: str, name: str, touched: int, tmp_path: 
     word = f"{tmp_path}-victim"
     process = started(sys.executable, "-c", SLEEPER, word, does)
     try:
-        fault = OneFault("process_kill", {"commandLine": f"*{word}*", "signal": name}, tmp_path)
+        fault = FaultDriver("process_kill", {"commandLine": f"*{word}*", "signal": name}, tmp_path)
         await fault.inject()
         effect = await fault.revert()
         assert effect["touched"] == touched
@@ -67,7 +67,7 @@ async def test_the_first_process_of_a_container_has_no_default_actions(tmp_path:
         (first,) = psutil.Process(process.pid).children()
         (tmp_path / "pid").write_text(str(first.pid))
         for name, touched in (("SIGTERM", 0), ("SIGKILL", 1)):
-            fault = OneFault("process_kill", {"pidFile": str(tmp_path / "pid"), "signal": name}, tmp_path)
+            fault = FaultDriver("process_kill", {"pidFile": str(tmp_path / "pid"), "signal": name}, tmp_path)
             await fault.inject()
             assert (await fault.revert())["touched"] == touched
     finally:

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.proxy.process import ProxyProcess
-from tests.support.proxy.process_driver import World
+from raftchaos.proxy.process import ProxySupervisor
+from tests.support.proxy.process_driver import ProxyProcessDriver
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[ProxyProcessDriver]:
     """A proxy process in front of an HTTP service and an echo service."""
-    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
+    process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
     await process.start()
-    async with World.open(process) as opened:
+    async with ProxyProcessDriver.open(process) as opened:
         yield opened
     await process.stop()

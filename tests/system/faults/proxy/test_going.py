@@ -12,18 +12,18 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from tests.support.processes.proxy_streams import DATA, echoed, eventually, get, inject, listening
-from tests.support.proxy.process_driver import World
+from tests.support.processes.proxy_streams import DATA, echo_seconds, eventually, get, inject, listening_ports
+from tests.support.proxy.process_driver import ProxyProcessDriver
 
 
-async def blocked(world: World) -> asyncio.Task[None] | None:
+async def blocked(world: ProxyProcessDriver) -> asyncio.Task[None] | None:
     """Nobody reads: the client sends until nothing is taken any more."""
     _, writer = await world.connect("echo")
     writer.write(b"\x00" + DATA * 20)
     return None
 
 
-async def half_open(world: World) -> asyncio.Task[None] | None:
+async def half_open(world: ProxyProcessDriver) -> asyncio.Task[None] | None:
     """The client has closed its half."""
     _, writer = await world.connect("echo")
     writer.write(b"\x00" + DATA)
@@ -31,7 +31,7 @@ async def half_open(world: World) -> asyncio.Task[None] | None:
     return None
 
 
-async def flooded(world: World) -> asyncio.Task[None] | None:
+async def flooded(world: ProxyProcessDriver) -> asyncio.Task[None] | None:
     """The client sends and reads as fast as it can."""
     reader, writer = await world.connect("echo")
 
@@ -54,7 +54,7 @@ async def flooded(world: World) -> asyncio.Task[None] | None:
 
 @pytest.mark.parametrize("state", [blocked, half_open, flooded])
 async def test_a_fault_goes_within_a_second_and_disturbs_nothing_else(
-    world: World, state: Callable[[World], Awaitable[asyncio.Task[None] | None]]
+    world: ProxyProcessDriver, state: Callable[[ProxyProcessDriver], Awaitable[asyncio.Task[None] | None]]
 ) -> None:
     """Every fault in turn, while a stream under it is blocked, half open or flooded; another connection lives on."""
     shaping = ["latency", "bandwidth", "slicer", "slow_close", "blackhole", "corrupt", "limit_data"]
@@ -71,14 +71,16 @@ async def test_a_fault_goes_within_a_second_and_disturbs_nothing_else(
         await world.process.revert(run)
         assert time.monotonic() - begin < 1, kind
         assert await get(other) == 200
-        assert await echoed(world) < 1, kind
+        assert await echo_seconds(world) < 1, kind
         if busy is not None:
             busy.cancel()
             await asyncio.gather(busy, return_exceptions=True)
 
 
 @pytest.mark.parametrize("kind", PROXY_FAULTS)
-async def test_whoever_kills_the_proxy_the_fault_is_whole_again_and_goes_at_its_end(world: World, kind: str) -> None:
+async def test_whoever_kills_the_proxy_the_fault_is_whole_again_and_goes_at_its_end(
+    world: ProxyProcessDriver, kind: str
+) -> None:
     run = await inject(world, kind)
     pid = world.process.pid
     assert pid is not None
@@ -91,7 +93,7 @@ async def test_whoever_kills_the_proxy_the_fault_is_whole_again_and_goes_at_its_
     if kind == "connection_refused":
         for _ in range(2):
             with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
-                await echoed(world)
-        assert world.ports["echo"] not in listening()
+                await echo_seconds(world)
+        assert world.ports["echo"] not in listening_ports()
     await world.process.revert(run)
-    await eventually(lambda: echoed(world))
+    await eventually(lambda: echo_seconds(world))

@@ -15,13 +15,13 @@ from raftchaos.address import format_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.http_client import http_session
-from tests.support.processes.proxy_streams import SLACK, Streams, ended, get, inject
-from tests.support.proxy.process_driver import World, read_response, request
+from tests.support.processes.proxy_streams import SLACK_SECONDS, Streams, get, inject, wait_for_close
+from tests.support.proxy.process_driver import ProxyProcessDriver, read_response, request
 
 # ---- HTTP
 
 
-async def test_the_first_requests_of_a_client_fail(world: World) -> None:
+async def test_the_first_requests_of_a_client_fail(world: ProxyProcessDriver) -> None:
     run = await inject(world, "http_error", "web", pattern="sequential", errorsInRow=2)
     streams = await world.connect()
     assert [await get(streams) for _ in range(5)] == [503, 503, 200, 200, 200]
@@ -29,30 +29,30 @@ async def test_the_first_requests_of_a_client_fail(world: World) -> None:
     assert (await world.process.revert(run))["touched"] == 2
 
 
-async def test_a_late_error(world: World) -> None:
+async def test_a_late_error(world: ProxyProcessDriver) -> None:
     run = await inject(world, "http_error", "web", statusCode=504, delayMs=600, match={"path": "/held"})
     streams = await world.connect()
     begin = time.monotonic()
     assert await get(streams, "/held") == 504
-    assert 0.6 <= time.monotonic() - begin < 0.6 + SLACK
+    assert 0.6 <= time.monotonic() - begin < 0.6 + SLACK_SECONDS
     assert await get(streams, "/other") == 200
     assert [seen.line for seen in world.service.seen] == ["GET /other HTTP/1.1"]
     assert (await world.process.revert(run))["touched"] == 1
 
 
 @pytest.mark.parametrize("ending", ["reset", "close"])
-async def test_http_abort(world: World, ending: str) -> None:
+async def test_http_abort(world: ProxyProcessDriver, ending: str) -> None:
     run = await inject(world, "http_abort", "web", afterBytes=3, ending=ending)
     reader, writer = await world.connect()
     writer.write(request("GET", "/"))
     assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
     assert await reader.readexactly(3) == b"GET"
-    assert await ended(reader) == {"reset": "reset", "close": "closed"}[ending]
+    assert await wait_for_close(reader) == {"reset": "reset", "close": "closed"}[ending]
     assert (await world.process.revert(run))["touched"] == 1
 
 
 @pytest.mark.parametrize("target", ["/", "/chunked"])
-async def test_bodies_are_changed_and_the_connection_lives_on(world: World, target: str) -> None:
+async def test_bodies_are_changed_and_the_connection_lives_on(world: ProxyProcessDriver, target: str) -> None:
     streams = await world.connect()
     whole = f"GET {target} 0".encode()
     for parameters, expected in (
@@ -75,7 +75,7 @@ async def test_bodies_are_changed_and_the_connection_lives_on(world: World, targ
     assert world.service.connections == 1
 
 
-async def test_headers(world: World) -> None:
+async def test_headers(world: ProxyProcessDriver) -> None:
     change = {"setHeaders": {"X-Injected": "1"}, "removeHeaders": ["X-Mine"], "direction": "upstream"}
     up = await inject(world, "http_modify", "web", **change)
     await get(await world.connect(), X_Mine="2", X_Kept="3")
@@ -84,7 +84,7 @@ async def test_headers(world: World) -> None:
     assert (await world.process.revert(up))["touched"] == 1
 
 
-async def test_rate_limit(world: World) -> None:
+async def test_rate_limit(world: ProxyProcessDriver) -> None:
     run = await inject(world, "rate_limit", "web", requestsPerSecond=20, burst=2)
     streams, found = await world.connect(), []
     begin = time.monotonic()
@@ -96,7 +96,7 @@ async def test_rate_limit(world: World) -> None:
     assert (await world.process.revert(run))["touched"] == found.count(429)
 
 
-async def test_the_same_users_are_in_the_sample_at_every_proxy(world: World) -> None:
+async def test_the_same_users_are_in_the_sample_at_every_proxy(world: ProxyProcessDriver) -> None:
     async def hit(streams: Streams, user: int) -> bool:
         return await get(streams, Cookie=f"sid={user}") == 503
 
@@ -138,7 +138,7 @@ CODES = web.AppKey("codes", list[int | None])
 
 
 @pytest.fixture
-async def app(world: World) -> AsyncIterator[tuple[web.Application, str]]:
+async def app(world: ProxyProcessDriver) -> AsyncIterator[tuple[web.Application, str]]:
     """An application of aiohttp, and HOST:PORT of the proxy `app` in front of it."""
     made = web.Application()
     made[CODES] = []
@@ -153,7 +153,7 @@ async def app(world: World) -> AsyncIterator[tuple[web.Application, str]]:
 
 
 async def test_websocket_messages_are_dropped_delayed_and_damaged(
-    world: World, app: tuple[web.Application, str]
+    world: ProxyProcessDriver, app: tuple[web.Application, str]
 ) -> None:
     async with http_session() as session, session.ws_connect(f"http://{app[1]}/chat", compress=15) as chatting:
         run = await inject(world, "websocket", "app", action="drop", probability=0.0)
@@ -175,14 +175,16 @@ async def test_websocket_messages_are_dropped_delayed_and_damaged(
         begin = time.monotonic()
         await chatting.send_str("late")
         assert await chatting.receive_str(timeout=5) == "late"
-        assert 0.4 <= time.monotonic() - begin < 0.4 + SLACK
+        assert 0.4 <= time.monotonic() - begin < 0.4 + SLACK_SECONDS
         assert (await world.process.revert(slow))["touched"] == 1
         await inject(world, "websocket", "app", action="corrupt", direction="upstream")
         await chatting.send_str("hello")
         assert (await chatting.receive(timeout=5)).data != "hello"
 
 
-async def test_a_stream_of_events_ends_early_or_stalls(world: World, app: tuple[web.Application, str]) -> None:
+async def test_a_stream_of_events_ends_early_or_stalls(
+    world: ProxyProcessDriver, app: tuple[web.Application, str]
+) -> None:
     two = {"afterEvents": 2, "afterBytes": 0}
     url, first = f"http://{app[1]}/tokens", b"data: 0\n\ndata: 1\n\n"
     async with http_session() as session:
@@ -204,7 +206,9 @@ async def test_a_stream_of_events_ends_early_or_stalls(world: World, app: tuple[
             assert await answer.content.read() == b"".join(b"data: %d\n\n" % number for number in range(2, 9))
 
 
-async def test_both_ends_of_a_websocket_get_the_close_code(world: World, app: tuple[web.Application, str]) -> None:
+async def test_both_ends_of_a_websocket_get_the_close_code(
+    world: ProxyProcessDriver, app: tuple[web.Application, str]
+) -> None:
     run = await inject(world, "websocket", "app", action="close", closeCode=1012)
     async with http_session() as session, session.ws_connect(f"http://{app[1]}/chat") as chatting:
         await chatting.send_str("anybody?")

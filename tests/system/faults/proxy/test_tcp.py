@@ -10,12 +10,20 @@ import time
 
 import pytest
 
-from tests.support.processes.proxy_streams import DATA, SLACK, echoed, ended, eventually, inject, listening
-from tests.support.proxy.process_driver import World
+from tests.support.processes.proxy_streams import (
+    DATA,
+    SLACK_SECONDS,
+    echo_seconds,
+    eventually,
+    inject,
+    listening_ports,
+    wait_for_close,
+)
+from tests.support.proxy.process_driver import ProxyProcessDriver
 
 
 @pytest.mark.parametrize("milliseconds", [5, 50])
-async def test_latency_as_the_client_sees_it(world: World, milliseconds: int) -> None:
+async def test_latency_as_the_client_sees_it(world: ProxyProcessDriver, milliseconds: int) -> None:
     reader, writer = await world.connect("echo")
     run, times = await inject(world, "latency", latencyMs=milliseconds), []
     for _ in range(60):
@@ -27,10 +35,10 @@ async def test_latency_as_the_client_sees_it(world: World, milliseconds: int) ->
     assert min(times) >= milliseconds
     assert statistics.median(times) < milliseconds + 5
     assert (effect["touched"], effect["delayedMs"]) == (60, 60 * milliseconds)
-    assert await echoed(world) < milliseconds / 1000 + SLACK
+    assert await echo_seconds(world) < milliseconds / 1000 + SLACK_SECONDS
 
 
-async def test_latency_from_a_measurement(world: World) -> None:
+async def test_latency_from_a_measurement(world: ProxyProcessDriver) -> None:
     points = [{"percent": 50, "latencyMs": 1}, {"percent": 90, "latencyMs": 20}, {"percent": 100, "latencyMs": 60}]
     await inject(world, "latency", quantiles=points)
     reader, writer = await world.connect("echo")
@@ -46,7 +54,7 @@ async def test_latency_from_a_measurement(world: World) -> None:
 
 
 @pytest.mark.parametrize("direction", ["downstream", "upstream"])
-async def test_bandwidth_within_three_percent(world: World, direction: str) -> None:
+async def test_bandwidth_within_three_percent(world: ProxyProcessDriver, direction: str) -> None:
     run, expected, errors = await inject(world, "bandwidth", kilobytesPerSecond=200, direction=direction), 2.0, []
     while not errors or (abs(errors[-1]) > 0.03 and len(errors) < 4):  # others may use this machine
         reader, writer = await world.connect("echo")
@@ -59,18 +67,18 @@ async def test_bandwidth_within_three_percent(world: World, direction: str) -> N
     assert (await world.process.revert(run))["bytes"] == len(errors) * len(DATA)
 
 
-async def test_slow_close(world: World) -> None:
+async def test_slow_close(world: ProxyProcessDriver) -> None:
     run = await inject(world, "slow_close", delayMs=700)
     reader, writer = await world.connect("echo")
     writer.write(b"\x00")
     writer.write_eof()
     begin = time.monotonic()
     assert await reader.read() == b"\x00"
-    assert 0.7 <= time.monotonic() - begin < 0.7 + SLACK
+    assert 0.7 <= time.monotonic() - begin < 0.7 + SLACK_SECONDS
     assert (await world.process.revert(run))["touched"] == 1
 
 
-async def test_timeout_is_a_cable_that_was_pulled_and_put_back(world: World) -> None:
+async def test_timeout_is_a_cable_that_was_pulled_and_put_back(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect("echo")
     run = await inject(world, "blackhole")
     writer.write(DATA[:5000])
@@ -81,16 +89,16 @@ async def test_timeout_is_a_cable_that_was_pulled_and_put_back(world: World) -> 
     assert (effect["touched"], effect["bytes"]) == (1, 5000)
 
 
-async def test_timeout_closes_after_its_time(world: World) -> None:
+async def test_timeout_closes_after_its_time(world: ProxyProcessDriver) -> None:
     await inject(world, "blackhole", closeAfterMs=400)
     begin = time.monotonic()
     reader, writer = await world.connect("echo")
     writer.write(b"\x00")
     assert await reader.read() == b""
-    assert 0.4 <= time.monotonic() - begin < 0.4 + SLACK
+    assert 0.4 <= time.monotonic() - begin < 0.4 + SLACK_SECONDS
 
 
-async def test_slicer(world: World) -> None:
+async def test_slicer(world: ProxyProcessDriver) -> None:
     run = await inject(world, "slicer", averageBytes=10, delayMs=10)
     reader, writer = await world.connect("echo")
     begin = time.monotonic()
@@ -104,7 +112,7 @@ async def test_slicer(world: World) -> None:
     assert (await world.process.revert(run))["pieces"] == 30
 
 
-async def test_limit_data_counts_bytes(world: World) -> None:
+async def test_limit_data_counts_bytes(world: ProxyProcessDriver) -> None:
     run = await inject(world, "limit_data", limitBytes=12_345)
     reader, writer = await world.connect("echo")
     writer.write(DATA)
@@ -112,18 +120,18 @@ async def test_limit_data_counts_bytes(world: World) -> None:
     assert (await world.process.revert(run))["bytes"] == 12_345
 
 
-async def test_limit_time_counts_from_the_first_byte(world: World) -> None:
+async def test_limit_time_counts_from_the_first_byte(world: ProxyProcessDriver) -> None:
     await inject(world, "limit_time", limitMs=500)
     reader, writer = await world.connect("echo")
     await asyncio.sleep(0.3)
     begin = time.monotonic()
     writer.write(b"\x00")
-    assert await ended(reader) == "closed"
-    assert 0.5 <= time.monotonic() - begin < 0.5 + SLACK
+    assert await wait_for_close(reader) == "closed"
+    assert 0.5 <= time.monotonic() - begin < 0.5 + SLACK_SECONDS
 
 
 @pytest.mark.parametrize("mode", ["bitFlips", "randomBytes", "truncation"])
-async def test_corrupt(world: World, mode: str) -> None:
+async def test_corrupt(world: ProxyProcessDriver, mode: str) -> None:
     run = await inject(world, "corrupt", mode=mode, rate=1 if mode == "truncation" else 0.001)
     reader, writer = await world.connect("echo")
     writer.write(b"\x00" + DATA)
@@ -138,16 +146,16 @@ async def test_corrupt(world: World, mode: str) -> None:
         assert 200 < effect["touched"] < 700
 
 
-async def connected(world: World) -> str:
+async def connected(world: ProxyProcessDriver) -> str:
     """How a connection ends that sends nothing."""
     try:
         reader, _ = await world.connect("echo")
     except ConnectionResetError:  # it came before the client had looked whether it is connected
         return "reset"
-    return await ended(reader)
+    return await wait_for_close(reader)
 
 
-async def test_refuse_closes_the_port_once_somebody_has_come_and_leaves_what_is_open(world: World) -> None:
+async def test_refuse_closes_the_port_once_somebody_has_come_and_leaves_what_is_open(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect("echo")
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
@@ -156,16 +164,16 @@ async def test_refuse_closes_the_port_once_somebody_has_come_and_leaves_what_is_
     for _ in range(3):
         with pytest.raises(ConnectionRefusedError):
             await world.connect("echo")
-    assert world.ports["echo"] not in listening()
+    assert world.ports["echo"] not in listening_ports()
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
     assert (await world.get())[0] == 200, "the other proxy listens"
     assert await world.process.revert(run) == {"touched": 1, "connections": 1}
-    assert world.ports["echo"] in listening()
-    assert await echoed(world) < SLACK
+    assert world.ports["echo"] in listening_ports()
+    assert await echo_seconds(world) < SLACK_SECONDS
 
 
-async def test_refuse_has_touched_nothing_if_nobody_comes(world: World) -> None:
+async def test_refuse_has_touched_nothing_if_nobody_comes(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect("echo")
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
@@ -177,16 +185,16 @@ async def test_refuse_has_touched_nothing_if_nobody_comes(world: World) -> None:
     assert (await world.process.revert(third))["touched"] == 0, "whom another one had refused does not count"
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
-    assert await echoed(world) < SLACK
+    assert await echo_seconds(world) < SLACK_SECONDS
 
 
-async def test_refuse_comes_and_goes_with_a_pulse(world: World) -> None:
+async def test_refuse_comes_and_goes_with_a_pulse(world: ProxyProcessDriver) -> None:
     pulse = {"activeSeconds": 0.2, "dormantSeconds": 0.2}
     run = await world.inject("connection_refused", "echo", pulse=pulse)
     said, end = [], time.monotonic() + 1.4
     while time.monotonic() < end:
         try:
-            await echoed(world)
+            await echo_seconds(world)
             said.append("taken")
         except ConnectionError:
             said.append("refused")
@@ -194,10 +202,10 @@ async def test_refuse_comes_and_goes_with_a_pulse(world: World) -> None:
     changes = sum(a != b for a, b in itertools.pairwise(said))
     assert changes >= 3, said
     await world.process.revert(run)
-    await echoed(world)
+    await echo_seconds(world)
 
 
-async def test_connection_limit(world: World) -> None:
+async def test_connection_limit(world: ProxyProcessDriver) -> None:
     run = await inject(world, "connection_limit", maxConnections=3)
     held = [await world.connect("echo") for _ in range(3)]
     for reader, writer in held:
@@ -206,7 +214,7 @@ async def test_connection_limit(world: World) -> None:
     for _ in range(2):
         with contextlib.suppress(ConnectionResetError):
             reader, _ = await world.connect("echo")
-            assert await ended(reader) == "reset"
+            assert await wait_for_close(reader) == "reset"
     held[0][1].close()
-    await eventually(lambda: echoed(world))
+    await eventually(lambda: echo_seconds(world))
     assert (await world.process.revert(run))["touched"] >= 2

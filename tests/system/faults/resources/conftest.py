@@ -9,23 +9,23 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.stressor_processes import Make, bearers
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.stressor_processes import StressorFaultFactory, stressor_pids
 
 
 @pytest.fixture
-async def make(tmp_path: Path) -> AsyncIterator[Make]:
+async def make(tmp_path: Path) -> AsyncIterator[StressorFaultFactory]:
     """Makes faults whose data directory is a temporary one; ends whatever they have left running."""
-    made: list[OneFault] = []
+    made: list[FaultDriver] = []
 
-    def one(name: str, **parameters: object) -> OneFault:
-        made.append(OneFault(name, parameters, tmp_path))
+    def one(name: str, **parameters: object) -> FaultDriver:
+        made.append(FaultDriver(name, parameters, tmp_path))
         return made[-1]
 
     yield one
     for each in made:
         await each.revert()
-    assert not [pid for each in made for pid in bearers(each)]
+    assert not [pid for each in made for pid in stressor_pids(each)]
 
 
 @pytest.fixture(params=["ours", "stress-ng"])

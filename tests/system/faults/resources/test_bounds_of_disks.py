@@ -17,8 +17,8 @@ from raftchaos.faults.base import NodeContext
 from raftchaos.faults.resources import counts, disks
 from raftchaos.model.safety import SELF_HARM
 from tests.support.disk_space import free_bytes
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.stressor_processes import MEBI, Make
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory
 from tests.support.waiting import until
 
 
@@ -44,21 +44,24 @@ def ext4(folder: Path, *options: str) -> str:
     """An image of 200 MiB."""
     image = folder / "special"
     with image.open("wb") as file:
-        file.truncate(200 * MEBI)
+        file.truncate(200 * MEBIBYTE)
     subprocess.run(["mkfs.ext4", "-q", *options, str(image)], check=True)
     return str(image)
 
 
 async def test_what_the_machine_and_the_peer_live_on_is_filled_only_if_that_is_meant(tmp_path: Path) -> None:
-    fault = OneFault("disk_fill", {"path": str(tmp_path)}, tmp_path)
+    fault = FaultDriver("disk_fill", {"path": str(tmp_path)}, tmp_path)
     with pytest.raises(Refused, match=r"would take 1 GiB of .* which holds .*this peer's data") as refused:
         fault.resolve()
     assert f"disarm: [{SELF_HARM}]" in refused.value.hint
-    meant = OneFault(
-        "disk_fill", {"path": str(tmp_path), "bytes": 8 * MEBI}, tmp_path, node=NodeContext("here", (), (SELF_HARM,))
+    meant = FaultDriver(
+        "disk_fill",
+        {"path": str(tmp_path), "bytes": 8 * MEBIBYTE},
+        tmp_path,
+        node=NodeContext("here", (), (SELF_HARM,)),
     )
     await meant.inject()
-    assert (await meant.revert())["reached"] >= 8 * MEBI
+    assert (await meant.revert())["reached"] >= 8 * MEBIBYTE
 
 
 async def test_a_container_s_overlay_is_the_disk_below_it(
@@ -70,37 +73,39 @@ async def test_a_container_s_overlay_is_the_disk_below_it(
     overlay = mounted("-t", "overlay", "-o", parts, "none")
     (small_disk / "peer").mkdir()
     with pytest.raises(Refused, match="this peer's data"):
-        OneFault("disk_fill", {"path": str(overlay)}, small_disk / "peer").resolve()
-    OneFault("disk_fill", {"path": str(overlay)}, tmp_path).resolve()
+        FaultDriver("disk_fill", {"path": str(overlay)}, small_disk / "peer").resolve()
+    FaultDriver("disk_fill", {"path": str(overlay)}, tmp_path).resolve()
 
 
 def test_a_file_system_in_a_file_has_no_more_room_than_the_disk_below(mounted: Callable[..., Path]) -> None:
     """Filling it makes the file grow, until that disk is full."""
     below = mounted("-t", "tmpfs", "-o", "size=300M", "none")
     with (below / "image").open("wb") as file:
-        file.truncate(1024 * MEBI)
+        file.truncate(1024 * MEBIBYTE)
     subprocess.run(["mkfs.ext2", "-q", str(below / "image")], check=True)
     inside = mounted("-o", "loop", str(below / "image"))
-    assert free_bytes(inside) > 900 * MEBI
-    assert disks.free(str(inside)) < 200 * MEBI
+    assert free_bytes(inside) > 900 * MEBIBYTE
+    assert disks.free_bytes(str(inside)) < 200 * MEBIBYTE
 
 
-async def test_the_default_is_a_size(mounted: Callable[..., Path], make: Make) -> None:
-    if psutil.virtual_memory().available < 4 * 1024 * MEBI:
+async def test_the_default_is_a_size(mounted: Callable[..., Path], make: StressorFaultFactory) -> None:
+    if psutil.virtual_memory().available < 4 * 1024 * MEBIBYTE:
         pytest.skip("4 GiB of memory")
     big = mounted("-t", "tmpfs", "-o", "size=3g", "none")
     fault = make("disk_fill", path=str(big))
     assert fault.foretell() == (f"takes 1 GiB of none (tmpfs, mounted on {big}), where 3 GiB are free",)
     await fault.inject()
     counted = Path(fault.plan[0]["folder"])  # a helper that gets no processor to end by itself counts no more
-    await until(lambda: counts.read(counted).effect.get("reached") == 1024 * MEBI, 60)
-    assert free_bytes(big) == 2 * 1024 * MEBI
-    assert (await fault.revert())["reached"] == 1024 * MEBI
+    await until(lambda: counts.read_progress(counted).effect.get("reached") == 1024 * MEBIBYTE, 60)
+    assert free_bytes(big) == 2 * 1024 * MEBIBYTE
+    assert (await fault.revert())["reached"] == 1024 * MEBIBYTE
 
 
-async def test_percent_is_what_df_shows(tmp_path: Path, mounted: Callable[..., Path], make: Make) -> None:
+async def test_percent_is_what_df_shows(
+    tmp_path: Path, mounted: Callable[..., Path], make: StressorFaultFactory
+) -> None:
     disk = mounted("-o", "loop", ext4(tmp_path, "-m", "40"))
-    fault = make("disk_fill", path=str(disk), percent=50, leaveFreeBytes=16 * MEBI)
+    fault = make("disk_fill", path=str(disk), percent=50, leaveFreeBytes=16 * MEBIBYTE)
     await fault.inject()
     await until(lambda: shown(disk) >= 50)
     assert shown(disk) <= 52
@@ -114,7 +119,7 @@ def shown(folder: Path) -> int:
 
 @pytest.mark.parametrize("name", ["disk_fill", "disk_io_load"])
 async def test_a_disk_without_inodes_is_told(
-    name: str, tmp_path: Path, mounted: Callable[..., Path], make: Make
+    name: str, tmp_path: Path, mounted: Callable[..., Path], make: StressorFaultFactory
 ) -> None:
     disk = mounted("-o", "loop", ext4(tmp_path, "-m", "0", "-N", "16"))
     for number in range(os.statvfs(disk).f_favail):
@@ -123,30 +128,32 @@ async def test_a_disk_without_inodes_is_told(
         make(name, path=str(disk)).resolve()
 
 
-async def test_a_limit_that_the_file_system_does_not_tell_leaves_the_floor(small_disk: Path, make: Make) -> None:
+async def test_a_limit_that_the_file_system_does_not_tell_leaves_the_floor(
+    small_disk: Path, make: StressorFaultFactory
+) -> None:
     """A quota of a user is such a limit, and so is the longest file that a process may write."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
-    fault = make("disk_fill", path=str(small_disk), percent=100, leaveFreeBytes=20 * MEBI)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (100 * MEBI, before[1]))
+    fault = make("disk_fill", path=str(small_disk), percent=100, leaveFreeBytes=20 * MEBIBYTE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (100 * MEBIBYTE, before[1]))
     try:
         await fault.inject()
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
     file = Path(fault.plan[0]["files"][0])
-    await until(lambda: 79 * MEBI < file.stat().st_size <= 80 * MEBI)
+    await until(lambda: 79 * MEBIBYTE < file.stat().st_size <= 80 * MEBIBYTE)
 
 
 async def test_room_that_the_peer_needs_is_given_back_to_it(small_disk: Path) -> None:
     data = small_disk / "peer"
     data.mkdir()
     node = NodeContext("here", (), (SELF_HARM,))
-    fault = OneFault("disk_fill", {"path": str(small_disk), "percent": 100}, data, node=node)
+    fault = FaultDriver("disk_fill", {"path": str(small_disk), "percent": 100}, data, node=node)
     await fault.inject()
     try:
-        await until(lambda: free_bytes(small_disk) < 130 * MEBI)
+        await until(lambda: free_bytes(small_disk) < 130 * MEBIBYTE)
         with (small_disk / "theirs").open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, 20 * MEBI)
-        await until(lambda: free_bytes(small_disk) >= 127 * MEBI)
+            os.posix_fallocate(file.fileno(), 0, 20 * MEBIBYTE)
+        await until(lambda: free_bytes(small_disk) >= 127 * MEBIBYTE)
     finally:
         await fault.revert()
 

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 from raftchaos.core.judging.effects import shortfall
-from tests.support.host.stressor_processes import MEBI
+from tests.support.host.stressor_processes import MEBIBYTE
 
 ROOT = Path("/sys/fs/cgroup")
 V1 = not (ROOT / "cgroup.controllers").exists()
 LIMITS = {
-    "memory": ("memory.limit_in_bytes", str(600 * MEBI)) if V1 else ("memory.max", str(600 * MEBI)),
+    "memory": ("memory.limit_in_bytes", str(600 * MEBIBYTE)) if V1 else ("memory.max", str(600 * MEBIBYTE)),
     "pids": ("pids.max", "100"),
     "cpu": ("cpu.cfs_quota_us", "50000") if V1 else ("cpu.max", "50000 100000"),
 }
@@ -68,7 +68,7 @@ def inside(group: Path, *words: str) -> Any:
 @pytest.mark.parametrize("below", [(), ("inner",), ("pod", "container")])
 def test_the_nearest_limit_binds(limited: Limited, below: tuple[str, ...]) -> None:
     python = (sys.executable, "-c", SAYS)
-    assert inside(limited("memory", *below), *python)[0] == 600 * MEBI
+    assert inside(limited("memory", *below), *python)[0] == 600 * MEBIBYTE
     assert 50 < inside(limited("pids", *below), *python)[1] < 100
     assert inside(limited("cpu", *below), *python)[2] == [0.4, True]
 
@@ -81,8 +81,8 @@ def test_a_container_has_its_own_group_in_place_of_the_root(limited: Limited, na
     mount = f'mount --bind {group} {place} && exec "$0" "$@"'
     python = (sys.executable, "-c", SAYS)
     if V1:  # only v1 tells a container what limits the groups that it does not see
-        assert inside(group, *words, mount, *python)[0] == 600 * MEBI
-    assert inside(group, *words, 'exec "$0" "$@"', *python)[0] == 600 * MEBI  # the machine's mount is visible
+        assert inside(group, *words, mount, *python)[0] == 600 * MEBIBYTE
+    assert inside(group, *words, 'exec "$0" "$@"', *python)[0] == 600 * MEBIBYTE  # the machine's mount is visible
 
 
 HOLDS = """
@@ -108,8 +108,8 @@ print(json.dumps(asyncio.run(hold())))
 def test_all_memory_of_a_group_leaves_its_floor(limited: Limited, below: tuple[str, ...], tmp_path: Path) -> None:
     group = limited("memory", *below)
     left, effect = inside(group, sys.executable, "-c", HOLDS, str(tmp_path))
-    assert left > 230 * MEBI
-    assert 100 * MEBI < effect["reached"] < 350 * MEBI
+    assert left > 230 * MEBIBYTE
+    assert 100 * MEBIBYTE < effect["reached"] < 350 * MEBIBYTE
     events = group / ("memory.oom_control" if V1 else "memory.events")
     assert "oom_kill 0" in events.read_text()
 

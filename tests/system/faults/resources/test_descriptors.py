@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.faults.processes import proc
-from raftchaos.faults.processes.looking import SharedLook
-from tests.support.host.fault_driver import KEY
-from tests.support.host.stressor_processes import Make, of, tree
+from raftchaos.faults.processes.looking import SharedScan
+from tests.support.host.fault_driver import INJECTION_KEY
+from tests.support.host.stressor_processes import StressorFaultFactory, read_proc_file, stressor_process_tree
 from tests.support.waiting import until
 
 OPENER = """
@@ -62,9 +62,9 @@ def opener(tmp_path: Path) -> Iterator[Opener]:
     made.close()
 
 
-async def test_a_process_can_open_no_more_files(make: Make, opener: Opener) -> None:
+async def test_a_process_can_open_no_more_files(make: StressorFaultFactory, opener: Opener) -> None:
     pid = opener.process.pid
-    before = of(pid, "limits")
+    before = read_proc_file(pid, "limits")
     fault = make("file_descriptors", commandLine=f"*{opener.script}")
     assert fault.resolve() == (f"process:{pid}",)
     await fault.inject()
@@ -75,12 +75,12 @@ async def test_a_process_can_open_no_more_files(make: Make, opener: Opener) -> N
     await fault.again()
     assert opener.ask() == str(errno.EMFILE)
     assert fault.reap() == {"limited": 1, "touched": 1}
-    assert of(pid, "limits") == before
+    assert read_proc_file(pid, "limits") == before
     opener.close()
     assert fault.reap() == {"touched": 0}
 
 
-async def test_a_limit_that_nobody_comes_to_touches_nothing(make: Make, opener: Opener) -> None:
+async def test_a_limit_that_nobody_comes_to_touches_nothing(make: StressorFaultFactory, opener: Opener) -> None:
     fault = make("file_descriptors", commandLine=f"*{opener.script}", leave=100)
     fault.resolve()
     await fault.inject()
@@ -102,21 +102,21 @@ def sleepers() -> Iterator[list[subprocess.Popen[bytes]]]:
 
 @pytest.mark.parametrize("by", ["main", "reaper"])
 async def test_many_processes_get_their_limits_back_together(
-    make: Make, sleepers: list[subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch, by: str
+    make: StressorFaultFactory, sleepers: list[subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch, by: str
 ) -> None:
     """Whether their children have a lowered limit, too, takes a look at all processes: not one for each of them."""
     looks = []
-    look = proc._everybody
-    monkeypatch.setattr(proc, "_look", SharedLook(lambda: looks.append(0) or look()))
+    look = proc._scan_process_tree
+    monkeypatch.setattr(proc, "_shared_process_tree", SharedScan(lambda: looks.append(0) or look()))
     fault = make("file_descriptors", commandLine=f"sleep 600.{os.getpid()}")
-    before = [of(process.pid, "limits") for process in sleepers]
+    before = [read_proc_file(process.pid, "limits") for process in sleepers]
     await fault.inject()
     assert len(fault.targets) == len(sleepers)
     if by == "main":
-        await asyncio.gather(*(fault.fault.revert(KEY, target) for target in fault.targets))
+        await asyncio.gather(*(fault.fault.revert(INJECTION_KEY, target) for target in fault.targets))
     else:
         fault.reap()
-    assert [of(process.pid, "limits") for process in sleepers] == before
+    assert [read_proc_file(process.pid, "limits") for process in sleepers] == before
     assert 0 < len(looks) < len(sleepers)
 
 
@@ -174,27 +174,27 @@ def forker(tmp_path: Path) -> Iterator[Forker]:
 @pytest.mark.parametrize("parent", ["alive", "gone"])
 @pytest.mark.parametrize("undone_by", ["main", "reaper"])
 async def test_what_starts_meanwhile_gets_its_files_back(
-    make: Make, forker: Forker, parent: str, undone_by: str
+    make: StressorFaultFactory, forker: Forker, parent: str, undone_by: str
 ) -> None:
     older = forker.fork(parent)
-    before = of(older, "limits")
+    before = read_proc_file(older, "limits")
     fault = make("file_descriptors", commandLine=f"*{forker.script}")
     fault.targets = (f"process:{forker.process.pid}",)
-    fault.plan = fault.fault.undo_steps(KEY, fault.targets[0])
+    fault.plan = fault.fault.undo_steps(INJECTION_KEY, fault.targets[0])
     await fault.again()
     child = forker.fork(parent)
-    assert of(child, "limits") != before
+    assert read_proc_file(child, "limits") != before
     _, hard = resource.prlimit(older, resource.RLIMIT_NOFILE, (20, resource.prlimit(older, resource.RLIMIT_NOFILE)[1]))
     if parent == "gone":
         forker.end()
     await fault.revert() if undone_by == "main" else fault.reap()
-    assert of(child, "limits") == before
+    assert read_proc_file(child, "limits") == before
     assert resource.prlimit(older, resource.RLIMIT_NOFILE) == (20, hard)  # that was its own choice
 
 
-async def test_descriptors_of_the_host_are_held(make: Make) -> None:
+async def test_descriptors_of_the_host_are_held(make: StressorFaultFactory) -> None:
     fault = make("file_descriptors", count=500)
     assert fault.resolve() == ("descriptors",)
     await fault.inject()
-    await until(lambda: any(each.num_fds() >= 500 for each in tree(fault)))
+    await until(lambda: any(each.num_fds() >= 500 for each in stressor_process_tree(fault)))
     assert await fault.revert() == {"asked": 500, "reached": 500, "touched": 500}

@@ -10,45 +10,45 @@ import pytest
 
 from raftchaos.errors import NotFound, Refused
 from tests.support.disk_space import free_bytes
-from tests.support.host.disk_writer import Writer
-from tests.support.host.fault_driver import OneFault
-from tests.support.host.stressor_processes import MEBI, Make, bearers, tree
+from tests.support.host.disk_writer import DiskWriter
+from tests.support.host.fault_driver import FaultDriver
+from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory, stressor_pids, stressor_process_tree
 from tests.support.waiting import until
 
 # ---- disks
 
 
-async def test_a_disk_is_filled_down_to_what_stays_free(small_disk: Path, make: Make) -> None:
+async def test_a_disk_is_filled_down_to_what_stays_free(small_disk: Path, make: StressorFaultFactory) -> None:
     before, names = free_bytes(small_disk), sorted(os.listdir(small_disk))
-    fault = make("disk_fill", path=str(small_disk), percent=100, leaveFreeBytes=20 * MEBI)
+    fault = make("disk_fill", path=str(small_disk), percent=100, leaveFreeBytes=20 * MEBIBYTE)
     assert fault.resolve() == (f"path:{small_disk}",)
     await fault.inject()
     assert all(os.path.basename(name).startswith(".raftchaos-fill-") for name in fault.plan[0]["files"])
-    await until(lambda: free_bytes(small_disk) < 22 * MEBI)
-    assert free_bytes(small_disk) >= 19 * MEBI
+    await until(lambda: free_bytes(small_disk) < 22 * MEBIBYTE)
+    assert free_bytes(small_disk) >= 19 * MEBIBYTE
     assert await fault.seen() == [f"path:{small_disk}"]
     taken = before - free_bytes(small_disk)
     effect = await fault.revert()
-    assert abs(effect["reached"] - taken) < 2 * MEBI
+    assert abs(effect["reached"] - taken) < 2 * MEBIBYTE
     assert effect["touched"] > 0
-    assert abs(free_bytes(small_disk) - before) < MEBI
+    assert abs(free_bytes(small_disk) - before) < MEBIBYTE
     assert sorted(os.listdir(small_disk)) == names
 
 
-async def test_a_filled_disk_is_emptied_by_the_reaper(small_disk: Path, make: Make) -> None:
+async def test_a_filled_disk_is_emptied_by_the_reaper(small_disk: Path, make: StressorFaultFactory) -> None:
     before = free_bytes(small_disk)
-    fault = make("disk_fill", path=str(small_disk), bytes=50 * MEBI)
+    fault = make("disk_fill", path=str(small_disk), bytes=50 * MEBIBYTE)
     await fault.inject()
-    await until(lambda: free_bytes(small_disk) <= before - 50 * MEBI)
-    for pid in bearers(fault):
+    await until(lambda: free_bytes(small_disk) <= before - 50 * MEBIBYTE)
+    for pid in stressor_pids(fault):
         os.kill(pid, signal.SIGKILL)
-    await until(lambda: not bearers(fault))
+    await until(lambda: not stressor_pids(fault))
     assert await fault.seen() == [f"path:{small_disk}"]  # the file is still there
-    assert fault.reap()["reached"] >= 50 * MEBI
-    assert abs(free_bytes(small_disk) - before) < MEBI
+    assert fault.reap()["reached"] >= 50 * MEBIBYTE
+    assert abs(free_bytes(small_disk) - before) < MEBIBYTE
 
 
-async def test_part_of_a_disk_is_filled(small_disk: Path, make: Make) -> None:
+async def test_part_of_a_disk_is_filled(small_disk: Path, make: StressorFaultFactory) -> None:
     fault = make("disk_fill", path=str(small_disk), percent=50)
     await fault.inject()
     size = os.statvfs(small_disk).f_blocks * os.statvfs(small_disk).f_frsize
@@ -58,12 +58,12 @@ async def test_part_of_a_disk_is_filled(small_disk: Path, make: Make) -> None:
         make("disk_fill", path=str(small_disk), percent=40).resolve()
 
 
-async def test_a_disk_with_10_mb_left_is_refused(small_disk: Path, make: Make) -> None:
+async def test_a_disk_with_10_mb_left_is_refused(small_disk: Path, make: StressorFaultFactory) -> None:
     with (small_disk / "theirs").open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, free_bytes(small_disk) - 10 * MEBI)
+        os.posix_fallocate(file.fileno(), 0, free_bytes(small_disk) - 10 * MEBIBYTE)
     before = free_bytes(small_disk)
     with pytest.raises(Refused, match="nothing can be filled"):
-        make("disk_fill", path=str(small_disk), leaveFreeBytes=16 * MEBI).resolve()
+        make("disk_fill", path=str(small_disk), leaveFreeBytes=16 * MEBIBYTE).resolve()
     assert free_bytes(small_disk) == before
 
 
@@ -71,19 +71,19 @@ async def test_a_disk_with_10_mb_left_is_refused(small_disk: Path, make: Make) -
 def test_folders_that_take_no_files_are_refused(name: str, tmp_path: Path) -> None:
     for path, error in (("/proc", Refused), ("/nonexistent/folder", NotFound), ("/etc/passwd", NotFound)):
         with pytest.raises(error):
-            OneFault(name, {"path": path}, tmp_path).resolve()
+            FaultDriver(name, {"path": path}, tmp_path).resolve()
 
 
-async def test_a_disk_is_kept_busy(make: Make, by: str, tmp_path: Path) -> None:
+async def test_a_disk_is_kept_busy(make: StressorFaultFactory, by: str, tmp_path: Path) -> None:
     folder = tmp_path / "busy"
     folder.mkdir()
     fault = make("disk_io_load", path=str(folder), workers=2)
     await fault.inject()
 
     def written() -> int:
-        return sum(each.io_counters().write_bytes for each in tree(fault) if each.is_running())
+        return sum(each.io_counters().write_bytes for each in stressor_process_tree(fault) if each.is_running())
 
-    await until(lambda: written() > 20 * MEBI)
+    await until(lambda: written() > 20 * MEBIBYTE)
     seen = written()
     effect = await fault.revert()
     assert effect["written_bytes"] > seen * 0.7
@@ -94,12 +94,14 @@ async def test_a_disk_is_kept_busy(make: Make, by: str, tmp_path: Path) -> None:
 # ---- throttles
 
 
-async def test_writes_are_throttled(make: Make, small_disk: Path, writer: tuple[Path, Writer]) -> None:
+async def test_writes_are_throttled(
+    make: StressorFaultFactory, small_disk: Path, writer: tuple[Path, DiskWriter]
+) -> None:
     group, process = writer
     quick = process.seconds()
     before = (group / "io.max").read_text()
     fault = make(
-        "disk_throttle", commandLine=f"*{group} {small_disk}/theirs", path=str(small_disk), writeBytesPerSecond=MEBI
+        "disk_throttle", commandLine=f"*{group} {small_disk}/theirs", path=str(small_disk), writeBytesPerSecond=MEBIBYTE
     )
     (target,) = fault.resolve()
     assert target.startswith(f"io:/{group.name} ")
@@ -109,7 +111,7 @@ async def test_writes_are_throttled(make: Make, small_disk: Path, writer: tuple[
     assert slow > max(2.0, quick * 2)
     assert await fault.seen() == [target]
     effect = await fault.revert()
-    assert effect["written_bytes"] >= 3 * MEBI
+    assert effect["written_bytes"] >= 3 * MEBIBYTE
     assert effect["touched"] > 0
     assert (group / "io.max").read_text() == before
     process.seconds()  # the end of what was throttled before
@@ -119,9 +121,11 @@ async def test_writes_are_throttled(make: Make, small_disk: Path, writer: tuple[
     assert (group / "io.max").read_text() == before
 
 
-async def test_no_throttle_where_the_peer_is(make: Make, small_disk: Path, writer: tuple[Path, Writer]) -> None:
+async def test_no_throttle_where_the_peer_is(
+    make: StressorFaultFactory, small_disk: Path, writer: tuple[Path, DiskWriter]
+) -> None:
     group, process = writer
-    wanted = {"path": str(small_disk), "writeBytesPerSecond": MEBI}
+    wanted = {"path": str(small_disk), "writeBytesPerSecond": MEBIBYTE}
     (group / "cgroup.procs").write_text(str(os.getpid()))
     try:
         with pytest.raises(Refused, match="this peer itself is in the control group"):

@@ -18,15 +18,20 @@ import pytest
 
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.resources import groups, undo
-from raftchaos.faults.resources.loads.cpu import CpuLoad
-from tests.support.host.fault_driver import KEY, OneFault
-from tests.support.host.stressor_processes import MEBI, Make, of, tree
+from raftchaos.faults.resources.loads.cpu import CpuStressor
+from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
+from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory, read_proc_file, stressor_process_tree
 from tests.support.waiting import until
 
 
-def workers(fault: OneFault) -> list[psutil.Process]:
+def workers(fault: FaultDriver) -> list[psutil.Process]:
     """Those below its helper, whose own start costs CPU time too."""
-    return [each for one in tree(fault) if one.ppid() == os.getpid() for each in one.children(recursive=True)]
+    return [
+        each
+        for one in stressor_process_tree(fault)
+        if one.ppid() == os.getpid()
+        for each in one.children(recursive=True)
+    ]
 
 
 def burnt(processes: list[psutil.Process]) -> float:
@@ -46,14 +51,14 @@ def gone(processes: list[psutil.Process]) -> bool:
 # ---- CPU
 
 
-async def test_cpu_time_is_burnt_and_counted(make: Make, by: str) -> None:
+async def test_cpu_time_is_burnt_and_counted(make: StressorFaultFactory, by: str) -> None:
     fault = make("cpu_load", workers=2, percent=50)
     assert fault.resolve() == ("cpu",)
     await fault.inject()
-    names = {each.name() for each in tree(fault)}
+    names = {each.name() for each in stressor_process_tree(fault)}
     assert any("stress-ng" in name for name in names) == (by == "stress-ng")
     await until(lambda: burnt(workers(fault)) > 1.0)
-    running, seen = tree(fault), burnt(workers(fault))
+    running, seen = stressor_process_tree(fault), burnt(workers(fault))
     assert await fault.seen() == ["cpu"]
     effect = await fault.revert()
     assert gone(running)
@@ -70,7 +75,7 @@ def test_a_user_who_may_not_write_to_the_root_folder_can_burn_cpu_time(by: str) 
         with contextlib.suppress(BaseException):
             os.setgid(65534)
             os.setuid(65534)
-            load = CpuLoad({"workers": 1, "percent": 10})
+            load = CpuStressor({"workers": 1, "percent": 10})
             load.start()
             time.sleep(1)
             load.work()  # raises if it has ended by itself
@@ -80,7 +85,7 @@ def test_a_user_who_may_not_write_to_the_root_folder_can_burn_cpu_time(by: str) 
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
-async def test_a_part_of_a_cpu_is_a_part(make: Make, by: str) -> None:
+async def test_a_part_of_a_cpu_is_a_part(make: StressorFaultFactory, by: str) -> None:
     for _ in range(5):  # the rest of the machine may leave little to a load for some seconds
         few, many = [await share(make("cpu_load", workers=1, percent=percent)) for percent in (20, 80)]
         assert few < 0.45
@@ -89,7 +94,7 @@ async def test_a_part_of_a_cpu_is_a_part(make: Make, by: str) -> None:
     pytest.fail(f"80 % burnt {many:.2f} of a CPU, and 20 % {few:.2f}")
 
 
-async def share(fault: OneFault) -> float:
+async def share(fault: FaultDriver) -> float:
     """How much of a CPU a load burns, over two seconds."""
     await fault.inject()
     await until(lambda: burnt(workers(fault)) > 0.3)
@@ -100,24 +105,24 @@ async def share(fault: OneFault) -> float:
     return found
 
 
-async def test_a_load_ends_with_its_lease_and_goes_on_with_a_later_one(make: Make, by: str) -> None:
+async def test_a_load_ends_with_its_lease_and_goes_on_with_a_later_one(make: StressorFaultFactory, by: str) -> None:
     fault = make("cpu_load", workers=1)
     await fault.inject(lease=2.0)
-    running = tree(fault)
+    running = stressor_process_tree(fault)
     await fault.fault.renew(time.clock_gettime(time.CLOCK_BOOTTIME) + 4.0)
     await asyncio.sleep(2.5)
     assert not gone(running)
-    assert not await fault.fault.lost()
+    assert not await fault.fault.ended_early()
     await until(lambda: gone(running), 10)
-    assert [target for _, target in await fault.fault.lost()] == list(fault.targets)
+    assert [target for _, target in await fault.fault.ended_early()] == list(fault.targets)
     assert fault.reap()["reached"] > 500
 
 
-async def test_the_reaper_ends_a_load_by_its_plan_and_counts_the_same(make: Make, by: str) -> None:
+async def test_the_reaper_ends_a_load_by_its_plan_and_counts_the_same(make: StressorFaultFactory, by: str) -> None:
     fault = make("cpu_load", workers=2)
     await fault.inject()
     await until(lambda: burnt(workers(fault)) > 0.5)
-    running = tree(fault)
+    running = stressor_process_tree(fault)
     for each in running:
         each.suspend()
     seen = burnt(workers(fault))
@@ -158,13 +163,13 @@ async def test_a_load_ends_when_main_is_killed(tmp_path: Path, by: str, main: su
     main.kill()
     main.wait()
     await until(lambda: gone(running), 5)
-    assert "reached" in undo.end(step)
+    assert "reached" in undo.stop_stressor(step)
 
 
-async def test_loads_that_cannot_begin_say_why(make: Make, tmp_path: Path) -> None:
+async def test_loads_that_cannot_begin_say_why(make: StressorFaultFactory, tmp_path: Path) -> None:
     fault = make("disk_io_load", path=str(tmp_path))
     fault.targets = fault.resolve()
-    fault.plan = [step for target in fault.targets for step in fault.fault.undo_steps(KEY, target)]
+    fault.plan = [step for target in fault.targets for step in fault.fault.undo_steps(INJECTION_KEY, target)]
     os.mkdir(fault.plan[0]["files"][0])
     with pytest.raises(InjectionFailed, match="File exists"):
         await fault.again()
@@ -173,27 +178,27 @@ async def test_loads_that_cannot_begin_say_why(make: Make, tmp_path: Path) -> No
 # ---- memory
 
 
-async def test_memory_is_held_and_given_back(make: Make) -> None:
-    fault = make("memory_pressure", bytes=210 * MEBI)
+async def test_memory_is_held_and_given_back(make: StressorFaultFactory) -> None:
+    fault = make("memory_pressure", bytes=210 * MEBIBYTE)
     assert fault.resolve() == ("memory",)
     await fault.inject()
-    await until(lambda: max(each.memory_info().rss for each in tree(fault)) >= 220 * MEBI)
-    (held,) = [each for each in tree(fault) if each.memory_info().rss >= 210 * MEBI]
-    assert held.memory_info().rss < 270 * MEBI
-    assert of(held.pid, "oom_score_adj") == "1000\n"
+    await until(lambda: max(each.memory_info().rss for each in stressor_process_tree(fault)) >= 220 * MEBIBYTE)
+    (held,) = [each for each in stressor_process_tree(fault) if each.memory_info().rss >= 210 * MEBIBYTE]
+    assert held.memory_info().rss < 270 * MEBIBYTE
+    assert read_proc_file(held.pid, "oom_score_adj") == "1000\n"
     effect = await fault.revert()
-    assert effect == dict.fromkeys(("asked", "reached", "touched"), 210 * MEBI)
+    assert effect == dict.fromkeys(("asked", "reached", "touched"), 210 * MEBIBYTE)
     assert gone([held])
 
 
-async def test_memory_leaves_a_floor(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_memory_leaves_a_floor(make: StressorFaultFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     room = psutil.virtual_memory().available
-    monkeypatch.setattr("raftchaos.limits.FAULT_MEMORY_FLOOR", room - 300 * MEBI)
+    monkeypatch.setattr("raftchaos.limits.MIN_FREE_MEMORY_BYTES", room - 300 * MEBIBYTE)
     fault = make("memory_pressure", percent=100)
     await fault.inject()
     await asyncio.sleep(1.5)
-    assert 0 < (await fault.effects())["reached"] <= 800 * MEBI
-    monkeypatch.setattr("raftchaos.limits.FAULT_MEMORY_FLOOR", room * 2)
+    assert 0 < (await fault.effects())["reached"] <= 800 * MEBIBYTE
+    monkeypatch.setattr("raftchaos.limits.MIN_FREE_MEMORY_BYTES", room * 2)
     with pytest.raises(Refused, match="nothing can be allocated"):
         fault.resolve()
 
@@ -204,7 +209,7 @@ async def test_memory_leaves_a_floor(make: Make, monkeypatch: pytest.MonkeyPatch
 @pytest.fixture
 def stranger(require: Callable[[bool, str], None]) -> Iterator[subprocess.Popen[bytes]]:
     """A process that is of no load."""
-    require(bool(groups.planned("any")), "cgroup v2")
+    require(bool(groups.stressor_cgroup_path("any")), "cgroup v2")
     made = subprocess.Popen(["sleep", "600"])
     yield made
     made.kill()
@@ -215,11 +220,11 @@ def stranger(require: Callable[[bool, str], None]) -> Iterator[subprocess.Popen[
     ("name", "parameters"),
     [
         pytest.param("cpu_load", {"workers": 1, "percent": 20}, id="cpu_load"),
-        pytest.param("memory_pressure", {"bytes": 32 * MEBI}, id="memory_pressure"),
+        pytest.param("memory_pressure", {"bytes": 32 * MEBIBYTE}, id="memory_pressure"),
     ],
 )
 async def test_a_load_has_a_control_group_of_its_own(
-    make: Make, stranger: subprocess.Popen[bytes], name: str, parameters: dict[str, int]
+    make: StressorFaultFactory, stranger: subprocess.Popen[bytes], name: str, parameters: dict[str, int]
 ) -> None:
     fault = make(name, **parameters)
     await fault.inject()
@@ -227,15 +232,15 @@ async def test_a_load_has_a_control_group_of_its_own(
     group = Path(step["cgroup"])
     await until(lambda: felt(fault, name))
     inside = {int(pid) for pid in (group / "cgroup.procs").read_text().split()}
-    assert inside == {each.pid for each in tree(fault)}
+    assert inside == {each.pid for each in stressor_process_tree(fault)}
     (group / "cgroup.procs").write_text(str(stranger.pid))  # as what has lost our mark
     assert fault.reap()["touched"] > 0
     assert stranger.wait(5) == -signal.SIGKILL
     await until(lambda: not group.exists())
 
 
-def felt(fault: OneFault, name: str) -> bool:
+def felt(fault: FaultDriver, name: str) -> bool:
     """Whether it is felt."""
     if name == "cpu_load":
         return burnt(workers(fault)) > 0.1
-    return max(each.memory_info().rss for each in tree(fault)) > 32 * MEBI
+    return max(each.memory_info().rss for each in stressor_process_tree(fault)) > 32 * MEBIBYTE

@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.support.real_kubernetes.pod_cluster import PodCluster, lacking_for_pods
+from tests.support.real_kubernetes.pod_cluster import PodCluster, missing_pod_cluster_requirement
 from tests.support.real_kubernetes.pod_shop import PodShop
 
 
 @pytest.fixture(scope="session")
 def pods(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
     """A whole Kubernetes with raftchaos on it: three voters, an observer on its node, two operators."""
-    require(not lacking_for_pods(), lacking_for_pods())
+    require(not missing_pod_cluster_requirement(), missing_pod_cluster_requirement())
     made = PodCluster(tmp_path_factory.mktemp("pods"))
     try:
         made.start()

@@ -9,11 +9,11 @@ import sys
 import pytest
 import yaml
 
-from raftchaos.identity.certificates import self_signed
+from raftchaos.identity.certificates import create_server_certificate
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import ROOT
-from tests.support.real_kubernetes.pod_cluster import MOUNTED, PROVIDER, Json, PodCluster
-from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, document
+from tests.support.real_kubernetes.pod_cluster import HOST_MOUNTS, PROVIDER_ADDRESS, Json, PodCluster
+from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, pod_experiment
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
@@ -52,28 +52,28 @@ def patch_of_the_guide() -> Json:
     (init,) = spec["initContainers"]
     init["image"] = "localhost/host:1"
     init["env"] = [{"name": "PATH", "value": f"{sys.prefix}/bin"}, {"name": "PYTHONPATH", "value": str(ROOT)}]
-    init["volumeMounts"] += [{"name": name, "mountPath": str(at), "readOnly": True} for name, at in MOUNTED.items()]
+    init["volumeMounts"] += [{"name": name, "mountPath": str(at), "readOnly": True} for name, at in HOST_MOUNTS.items()]
     init["volumeMounts"].append({"name": "public", "mountPath": "/etc/ssl/certs"})  # this image has no CAs
     spec["volumes"].append({"name": "public", "configMap": {"name": "public"}})
     return patch
 
 
 def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
-    key, certificate = (one.decode() for one in self_signed([HOST]))
+    key, certificate = (one.decode() for one in create_server_certificate([HOST]))
     metadata = {"name": "public", "namespace": NAMESPACE}
     shop.apply(
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"ca-certificates.crt": certificate}}
     )
-    shop.serve("provider", PROVIDER, 443)
+    shop.serve("provider", PROVIDER_ADDRESS, 443)
     own = {"readinessProbe": None, "env": [{"name": "OWN", "value": key + certificate}]}
     shop.deploy("provider", 1, container={**own, "command": [sys.executable, "-c", CHARGES]})
     asks = {"name": "checkout", "readinessProbe": None, "command": [sys.executable, "-c", ASKS]}
-    shop.deploy("checkout", 1, container=asks, hostAliases=[{"ip": PROVIDER, "hostnames": [HOST]}])
+    shop.deploy("checkout", 1, container=asks, hostAliases=[{"ip": PROVIDER_ADDRESS, "hostnames": [HOST]}])
     step = {"name": "down", "scenario": "http_error", "durationSeconds": 60}
     step["parameters"] = {"calls": HOST, "statusCode": 503}
 
     def preview(**mandate: object) -> str:
-        said = {"document": document([step], **CHECKOUT), "mandate": mandate}
+        said = {"document": pod_experiment([step], **CHECKOUT), "mandate": mandate}
         return json.dumps(shop.peer("POST", "/api/v1/tasks/preview", said))
 
     try:

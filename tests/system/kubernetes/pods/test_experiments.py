@@ -9,12 +9,12 @@ import pytest
 from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import ROOT
-from tests.support.real_kubernetes.pod_cluster import SHOP, PodCluster
+from tests.support.real_kubernetes.pod_cluster import SHOP_ADDRESS, PodCluster
 from tests.support.real_kubernetes.pod_shop import PodShop
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
-STEADY = {"name": "up", "type": "tcp", "parameters": {"address": f"{SHOP}:80"}, "failureThreshold": 1}
+STEADY = {"name": "up", "type": "tcp", "parameters": {"address": f"{SHOP_ADDRESS}:80"}, "failureThreshold": 1}
 
 WATCH = """
 exec 3< <(kubectl -n shop get chaos --watch --no-headers --request-timeout=170s 2> /dev/null)

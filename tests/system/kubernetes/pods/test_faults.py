@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
-from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, document
+from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, pod_experiment
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
@@ -41,14 +41,14 @@ def test_the_pod_of_a_voter_is_healthy(pods: PodCluster) -> None:
 
 def test_a_dry_run_shows_the_pods(shop: PodShop) -> None:
     everybody = {"targetServices": [{"name": "web", "percent": 100}]}
-    shown = shop.peer("POST", "/api/v1/tasks/preview", {"document": document([step("partition")], **everybody)})
+    shown = shop.peer("POST", "/api/v1/tasks/preview", {"document": pod_experiment([step("partition")], **everybody)})
     assert shown["accepted"], shown
     assert sorted(shown["steps"][0]["pods"]) == sorted(f"{NAMESPACE}/{name}" for name in shop.pods("web"))
 
 
 def test_who_may_not_experiment_in_a_namespace_reaches_no_pod_there(shop: PodShop) -> None:
     def preview(**mandate: object) -> Json:
-        said = {"document": document([step("partition")]), "mandate": mandate}
+        said = {"document": pod_experiment([step("partition")]), "mandate": mandate}
         found: Json = shop.peer("POST", "/api/v1/tasks/preview", said)
         return found
 
@@ -73,7 +73,7 @@ def test_pods_are_chosen_by_their_name_and_by_their_node(shop: PodShop, pods: Po
     (node,) = (one["metadata"]["name"] for one in pods.read("nodes")["items"])
 
     def preview(**target: object) -> Json:
-        wanted = document([step("partition")], targetPods=target)
+        wanted = pod_experiment([step("partition")], targetPods=target)
         found: Json = shop.peer("POST", "/api/v1/tasks/preview", {"document": wanted})
         return found
 
@@ -155,7 +155,7 @@ def test_a_pod_in_the_network_of_its_node_has_no_faults_of_the_network(shop: Pod
 
 
 def test_an_applied_experiment_means_the_pods_of_its_namespace(shop: PodShop, pods: PodCluster) -> None:
-    pods.kubectl("apply", "-f", "-", given=json.dumps(document([step("partition")])))
+    pods.kubectl("apply", "-f", "-", given=json.dumps(pod_experiment([step("partition")])))
     pods.kubectl("-n", NAMESPACE, "wait", "chaos/pods", "--for=jsonpath={.status.phase}=Running", "--timeout=30s")
     wait_until(lambda: list(shop.served("web").values()).count(False) == 1, 20, "a pod is cut off", 0.2)
     pods.kubectl("-n", NAMESPACE, "delete", "chaos/pods", "--timeout=30s")

@@ -47,7 +47,7 @@ class Prometheus:
         words = f"prometheus --config.file={config} --storage.tsdb.path={folder}/data"
         self._pid = pods.run("bash", "-c", f"setsid {words} > {folder}/log 2>&1 < /dev/null & echo $!").strip()
 
-    def ask(self, expression: str) -> list[Any]:
+    def query(self, expression: str) -> list[Any]:
         """What it answers now; nothing while it starts."""
         query = ("curl", "-sG", "--data-urlencode", f"query={expression}", "http://127.0.0.1:9090/api/v1/query")
         answer = self._pods.run("bash", "-c", '"$@" || true', "-", *query)
@@ -90,8 +90,10 @@ def prometheus(pods: PodCluster, require: Callable[[bool, str], None]) -> Iterat
 
 
 def test_it_finds_and_reads_all_peers_and_operators(prometheus: Prometheus) -> None:
-    wait_until(lambda: len(prometheus.ask("up == 1")) == 6, 60, "three voters, an observer and two operators are read")
-    assert prometheus.ask("up == 0") == []
+    wait_until(
+        lambda: len(prometheus.query("up == 1")) == 6, 60, "three voters, an observer and two operators are read"
+    )
+    assert prometheus.query("up == 0") == []
 
 
 def test_each_panel_shows_something(pods: PodCluster, prometheus: Prometheus) -> None:
@@ -103,5 +105,5 @@ def test_each_panel_shows_something(pods: PodCluster, prometheus: Prometheus) ->
             expression = target["expr"]
             for name, value in VALUES.items():
                 expression = expression.replace(name, value)
-            wait_until(lambda asked=expression: prometheus.ask(asked), 30, f"{panel['title']}: {expression}")
+            wait_until(lambda asked=expression: prometheus.query(asked), 30, f"{panel['title']}: {expression}")
     pods.kubectl("delete", "chaos", "watched", "--timeout=60s")

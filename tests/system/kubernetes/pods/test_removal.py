@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.real_kubernetes.api_server import Right, granted, used
+from tests.support.real_kubernetes.api_server import RbacPermission, granted_permissions, used_permissions
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
@@ -21,11 +21,13 @@ def test_the_peers_have_used_all_their_rights_and_have_no_more(pods: PodCluster)
         if set(subjects) & set(accounts):
             role, namespace = binding["roleRef"], binding["metadata"].get("namespace", "default")
             roles.append(pods.read(role["kind"], role["name"], "-n", namespace))
-    has_used = used(pods.audit, {f"system:serviceaccount:{namespace}:{name}" for namespace, name in accounts})
-    assert {_of_any_kind(right) for right in has_used} == {_of_any_kind(right) for right in granted(roles)}
+    has_used = used_permissions(
+        pods.audit, {f"system:serviceaccount:{namespace}:{name}" for namespace, name in accounts}
+    )
+    assert {_of_any_kind(right) for right in has_used} == {_of_any_kind(right) for right in granted_permissions(roles)}
 
 
-def _of_any_kind(right: Right) -> Right:
+def _of_any_kind(right: RbacPermission) -> RbacPermission:
     """Whatever can be scaled is scaled in the same way."""
     group, resource, verb = right
     return group, "*/scale" if resource.endswith("/scale") else resource, verb

@@ -10,17 +10,17 @@ from urllib.parse import quote
 import pytest
 from msgspec import convert
 
-from raftchaos.agent.proxies import NodeProxies
-from raftchaos.api.toxiproxy.collection import Collection
+from raftchaos.agent.proxies import ProxyManager
+from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.metrics import exposition
-from raftchaos.api.toxiproxy.toxics import DISABLED
+from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, ProxyUnavailable
 from raftchaos.http_client import http_session
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.names import is_proxy_name
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.peer.caller_proxies import PeerCallerProxies
+from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
 
@@ -62,7 +62,7 @@ async def test_a_proxy_that_is_disabled_refuses_and_is_a_fault_that_ends(api: To
     await api.create()
     made = (await api.call("PATCH", "/proxies/web", {"enabled": False}))[1]
     assert made["enabled"] is False
-    for (fault_type, parameters), expected in zip(api.proxy.on(), DISABLED, strict=True):
+    for (fault_type, parameters), expected in zip(api.proxy.on(), DISABLING_FAULTS, strict=True):
         parameter_class = FAULTS[expected.type].parameters
         assert fault_type == expected.type
         assert convert(parameters, parameter_class) == convert(expected.parameters, parameter_class)
@@ -185,8 +185,8 @@ async def test_proxies_have_any_name_and_keep_it(api: ToxiproxyApiDriver, tmp_pa
         assert (await api.call("GET", path))[1]["toxics"][0]["attributes"] == {}
     assert set((await api.call("GET", "/proxies"))[1]) == set(NAMES)
     assert all(is_proxy_name(name) for name in api.node.names())
-    again = NodeProxies(tmp_path, control=api.proxy)
-    assert {record.called for record in again.uncounted()} == set(NAMES)
+    again = ProxyManager(tmp_path, control=api.proxy)
+    assert {record.called for record in again.records_without_stats()} == set(NAMES)
     for name in NAMES:
         assert (await api.call("DELETE", f"/proxies/{quote(name, safe='')}"))[0] == 204
     assert api.node.names() == ()
@@ -196,7 +196,7 @@ async def test_a_test_makes_its_proxies_at_each_start_of_the_peer(api: Toxiproxy
     """toxiproxy forgets them when it ends. Those that the peer's own user has made stay."""
     await api.create()
     await api.node.add("own", "127.0.0.1:0", UPSTREAM_ADDRESS)
-    later = Collection(PeerCallerProxies(api.node, api.own, used_by_task=lambda _: False), api.own)
+    later = ProxyCollection(PeerToxiproxyBackend(api.node, api.own, used_by_task=lambda _: False), api.own)
     again = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:10"}
     assert (await later.create(again))["upstream"] == "127.0.0.1:10"
     for name in "web", "own":
@@ -226,9 +226,9 @@ async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: ToxiproxyApiDriver) 
 async def test_a_proxy_is_known_as_that_of_a_caller_once_he_has_moved_it(api: ToxiproxyApiDriver) -> None:
     await api.node.add("db", "127.0.0.1:0", "db.test:5432")
     assert (await api.call("PATCH", "/proxies/db", {"enabled": False}))[0] == 200
-    assert [one.called for one in api.node.uncounted()] == [""]
+    assert [one.called for one in api.node.records_without_stats()] == [""]
     assert (await api.call("PATCH", "/proxies/db", {"upstream": UPSTREAM_ADDRESS, "enabled": True}))[0] == 200
-    assert [one.called for one in api.node.uncounted()] == ["db"]
+    assert [one.called for one in api.node.records_without_stats()] == ["db"]
     assert (await api.call("POST", "/proxies", {"name": "db", "upstream": UPSTREAM_ADDRESS}))[0] == 409
 
 
@@ -246,7 +246,7 @@ async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(
     ):
         status, answer = await api.call(method, path, body)
         assert (status, "speaks TLS" in answer["error"]) == (409, True), (method, path)
-    assert api.node.uncounted() == (kept.record(),)
+    assert api.node.records_without_stats() == (kept.to_record(),)
     assert (await api.call("POST", "/proxies/pay/toxics", {"type": "latency"}))[0] == 200
 
 
@@ -300,7 +300,7 @@ async def test_a_list_of_proxies_outlasts_the_peer_as_far_as_it_was_made(
         for name, listen in (("second", "127.0.0.1:0"), ("no", taken))
     ]
     assert (await api.call("POST", "/populate", wanted))[0] == 500
-    assert NodeProxies(tmp_path, control=api.proxy).names() == ("first", "second")
+    assert ProxyManager(tmp_path, control=api.proxy).names() == ("first", "second")
 
 
 async def test_ports_may_have_names(api: ToxiproxyApiDriver) -> None:

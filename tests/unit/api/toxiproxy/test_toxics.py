@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from raftchaos import limits
-from raftchaos.api.toxiproxy.toxics import OTHERS, read_toxic, with_attributes
+from raftchaos.api.toxiproxy.toxics import EXTENSION_TYPES, parse_toxic, with_attributes
 from raftchaos.errors import UsageError
 from raftchaos.model.faults import FAULTS as TYPES
 from raftchaos.proxy.faults import FAULTS
@@ -25,7 +25,7 @@ from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
         ("bandwidth", {}, "blackhole", {}),
         ("slow_close", {"delay": 1000}, "slow_close", {"delayMs": 1000}),
         ("timeout", {"timeout": 500}, "blackhole", {"closeAfterMs": 500, "afterwards": "close", "data": "dropped"}),
-        ("latency", {"latency": 3_600_000}, "latency", {"latencyMs": limits.FAULT_DELAY_MS, "jitterMs": 0}),
+        ("latency", {"latency": 3_600_000}, "latency", {"latencyMs": limits.MAX_FAULT_DELAY_MS, "jitterMs": 0}),
         ("slicer", {}, "slicer", {"averageBytes": 1, "variationBytes": 0, "delayMs": 0}),
         (
             "slicer",
@@ -54,13 +54,13 @@ def test_a_toxic_becomes_the_fault_that_does_the_same(
     type_: str, attributes: dict[str, int], fault: str, parameters: dict[str, Any], stream: str
 ) -> None:
     body = {"type": type_, "stream": stream, "toxicity": 0.25, "attributes": attributes}
-    toxic = with_attributes(read_toxic(body), body)
+    toxic = with_attributes(parse_toxic(body), body)
     assert toxic.name == f"{type_}_{stream}"
     assert toxic.view()["attributes"].items() >= attributes.items()
     (wanted,) = toxic.faults()
     assert wanted.type == fault
     assert wanted.parameters == {"probability": 0.25, "direction": stream, "order": 0, **parameters}
-    FAULTS[fault].read(wanted.parameters, 1)
+    FAULTS[fault].from_parameters(wanted.parameters, 1)
 
 
 async def test_other_faults_are_toxics_with_their_parameters(api: ToxiproxyApiDriver) -> None:
@@ -69,17 +69,17 @@ async def test_other_faults_are_toxics_with_their_parameters(api: ToxiproxyApiDr
     assert (view["name"], view["attributes"]["statusCode"]) == ("http_error_downstream", 429)
     [(fault, parameters)] = api.proxy.on()
     assert (fault, parameters["statusCode"], parameters["probability"]) == ("http_error", 429, 0.5)
-    FAULTS[fault].read(parameters, 1)
+    FAULTS[fault].from_parameters(parameters, 1)
     path = "/proxies/web/toxics/http_error_downstream"
     assert (await api.call("PATCH", path, {"attributes": {"statusCode": 500}}))[1]["attributes"]["headers"]
     for wrong, told in {"statusCode": "found 99"}.items():
         status, answer = await api.call("PATCH", path, {"attributes": {wrong: 99}})
         assert (status, told in answer["error"]) == (400, True), answer
-    for name in OTHERS:
+    for name in EXTENSION_TYPES:
         example = {key: value for key, value in TYPES[name].example.items() if key != "probability"}
         body = {"type": name, "attributes": example}
-        toxic = with_attributes(read_toxic(body), body)
-        FAULTS[name].read(toxic.faults()[0].parameters, 1)
+        toxic = with_attributes(parse_toxic(body), body)
+        FAULTS[name].from_parameters(toxic.faults()[0].parameters, 1)
 
 
 async def test_a_toxic_is_added_read_changed_and_removed(api: ToxiproxyApiDriver) -> None:
@@ -151,7 +151,7 @@ async def test_a_toxic_of_any_name_can_be_removed(api: ToxiproxyApiDriver, name:
         ("POST", "/proxies", b"\xff", 400, "bad request body"),
         ("POST", "/proxies", b"[" * 100_000, 400, "bad request body"),
         ("POST", "/proxies", b"[" * 30 + b"]" * 30, 400, "bad request body"),
-        ("POST", "/proxies", b" " * (limits.DOCUMENT + 1), 413, "found a body of more than"),
+        ("POST", "/proxies", b" " * (limits.MAX_DOCUMENT_BYTES + 1), 413, "found a body of more than"),
         ("GET", "/proxies/none", None, 404, "proxy not found"),
         ("PATCH", "/proxies/none", {}, 404, "proxy not found"),
         ("DELETE", "/proxies/none", None, 404, "proxy not found"),
@@ -221,7 +221,7 @@ async def test_a_halt_takes_toxics_off_and_refuses_new_ones(api: ToxiproxyApiDri
 
 
 async def test_toxics_are_bounded(api: ToxiproxyApiDriver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "TOXICS", 2)
+    monkeypatch.setattr(limits, "MAX_TOXICS", 2)
     await api.create()
     for name in ("a", "b"):
         await api.add("latency", name=name)
@@ -231,7 +231,7 @@ async def test_toxics_are_bounded(api: ToxiproxyApiDriver, monkeypatch: pytest.M
 
 def test_an_attribute_is_a_whole_number_however_it_is_written() -> None:
     body = {"TYPE": "latency", "Attributes": {"Latency": 5.0, "other": 1, "jitter": None}}
-    toxic = with_attributes(read_toxic(body), body)
+    toxic = with_attributes(parse_toxic(body), body)
     assert toxic.attributes == {"latency": 5, "jitter": 0}
     with pytest.raises(UsageError):
         with_attributes(toxic, {"attributes": {"latency": True}})
