@@ -13,14 +13,14 @@ from typing import Any, Final
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialToken
 from raftchaos.model.weak_spots import Candidate, Exploration
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Send
-from raftchaos.proxy.delayline import BufferBudget
-from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.exploring.member import TrialHeaderCodec
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Send
+from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.explore.baggage import TrialHeaderCodec
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.explore import Explore
-from raftchaos.proxy.stats import ProxyCounters
-from raftchaos.proxy.toxic import TrafficFault
+from raftchaos.proxy.stats.counters import ProxyCounters
 from raftchaos.records.record import to_plain
 
 _TIMES: Final = 300

@@ -8,15 +8,15 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from raftchaos.proxy import kafka_messages as kafka
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.delayline import BufferBudget
-from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.kafka_addresses import KafkaAddressRewriter
-from raftchaos.proxy.kafka_wire import FieldValues, encode_fields
-from raftchaos.proxy.redis_addresses import RedisAddressRewriter
-from raftchaos.proxy.rewriter import AddressRewriter
-from raftchaos.proxy.stats import ProxyCounters
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.protocols.address_rewrite import AddressRewriter
+from raftchaos.proxy.protocols.kafka import messages as kafka
+from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
+from raftchaos.proxy.protocols.kafka.codec import FieldValues, encode_fields
+from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
+from raftchaos.proxy.stats.counters import ProxyCounters
 
 _TIMES = 5000
 _OFFSETS = {"end": 9, "stable": 9, "start": 0}

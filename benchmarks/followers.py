@@ -11,10 +11,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.delayline import BufferBudget
-from raftchaos.proxy.engine import Engine
-from raftchaos.proxy.stats import ProxyCounters
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.stats.counters import ProxyCounters
 
 Exchange = tuple[bytes, bytes]
 ROUNDS, COUNT = 15, 1_000

@@ -32,7 +32,7 @@ from benchmarks.report import machine, show, table
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.network import nftables
 from raftchaos.faults.network.rules import TABLE_PREFIX
-from raftchaos.proxy.control import call_all
+from raftchaos.proxy.control.protocol import call_all
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 

@@ -25,7 +25,7 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.files import write_atomically
 from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.launch import free_port
 
 LATENCY, BANDWIDTH = "latency", "bandwidth"

@@ -10,7 +10,7 @@ from raftchaos.client import Client
 from raftchaos.demo.stage import DemoProcesses
 from raftchaos.errors import HostEnvironmentError, ProxyUnavailable
 from raftchaos.model.api.parts import ApiObject
-from raftchaos.proxy.control import call_all
+from raftchaos.proxy.control.protocol import call_all
 
 _POLL_INTERVAL_SECONDS = 0.02
 _TIMEOUT_SECONDS = 15.0

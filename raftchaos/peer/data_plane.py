@@ -19,7 +19,7 @@ from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.reaper_process import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 
 class DataPlane:

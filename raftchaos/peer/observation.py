@@ -24,7 +24,7 @@ from raftchaos.peer.task_files import ReportStore
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.live_events import LiveEvents
 

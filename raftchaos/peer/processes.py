@@ -8,7 +8,7 @@ from typing import Protocol
 import psutil
 
 from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.telemetry.source import ProcessUsage
 
 

@@ -18,7 +18,7 @@ from raftchaos.consensus.replica import Replica
 from raftchaos.core.service_records import PeerHealth
 from raftchaos.faults.reaper_process import ReaperSupervisor
 from raftchaos.peer.disk_health import DiskHealth
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 _LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
 _LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.

@@ -16,9 +16,9 @@ from pathlib import Path
 from raftchaos import limits, logs
 from raftchaos.clock import SystemClock
 from raftchaos.errors import RaftchaosError
-from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.guard import keep_reaper_running
-from raftchaos.proxy.server import ControlServer
+from raftchaos.proxy.control.reaper_watchdog import keep_reaper_running
+from raftchaos.proxy.control.server import ControlServer
+from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.subprocesses.starting import new_event_loop
 
 

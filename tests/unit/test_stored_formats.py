@@ -23,7 +23,7 @@ from raftchaos.faults.by_hand import revert_all
 from raftchaos.faults.processes.proc import read_process
 from raftchaos.model.faults import FAULTS
 from raftchaos.peer.disaster import read_backup
-from raftchaos.proxy.cluster import ClusterPortMap, ClusterSpec
+from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from raftchaos.records import formats, sealed
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import Format

@@ -11,9 +11,9 @@ from typing import ClassVar
 from raftchaos import limits
 from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.bandwidth import BandwidthParameters
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _SLICE_SECONDS = 0.01
 """The time that one slice occupies the link. Short slices keep the flow even."""

@@ -11,9 +11,9 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.connection_refused import ConnectionRefusedParameters
-from raftchaos.proxy.commands import CloseMode
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import ClientInfo
+from raftchaos.proxy.engine.commands import CloseMode
+from raftchaos.proxy.engine.toxic import ClientInfo
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 
 
 class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.corrupt import CorruptParameters
-from raftchaos.proxy.chance import ByteCorruptor, draw
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 
 class CorruptToxic(ConnectionToxic["Corrupt"]):

@@ -16,12 +16,12 @@ from raftchaos import limits
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.core.tickets import Assignment, TrialReport
 from raftchaos.model.proxy_faults.explore import ExploreParameters
-from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.exploring.candidates import CandidateEffect, build_global_faults, build_request_faults
-from raftchaos.proxy.exploring.entry import SearchEntry
-from raftchaos.proxy.exploring.member import TrialHeaderCodec
-from raftchaos.proxy.exploring.obeying import TrialInjector
-from raftchaos.proxy.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.explore.baggage import TrialHeaderCodec
+from raftchaos.proxy.explore.candidates import CandidateEffect, build_global_faults, build_request_faults
+from raftchaos.proxy.explore.ingress import SearchEntry
+from raftchaos.proxy.explore.injector import TrialInjector
 
 _MAX_TRIALS_PER_REPORT: Final = limits.MAX_CONTROL_FRAME_BYTES // 16
 """The limit for all proxies together. A trial number takes at most 9 bytes."""

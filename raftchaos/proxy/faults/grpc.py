@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
-from raftchaos.proxy.calls import Http2Stream, StreamAction
-from raftchaos.proxy.chance import draw
-from raftchaos.proxy.editing import FAULT_NAME_HEADER
-from raftchaos.proxy.http2 import HeaderList
-from raftchaos.proxy.http_fault import HttpFault
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, Toxic
+from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic
+from raftchaos.proxy.faults.base import HttpFault
+from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER
+from raftchaos.proxy.protocols.http2.codec import HeaderList
+from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 
 
 class GrpcAction(StreamAction):

@@ -9,15 +9,14 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.model.proxy_faults.http_abort import HttpAbortParameters
-from raftchaos.proxy.commands import DOWNSTREAM, CloseMode
-from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.editing import Edit
-from raftchaos.proxy.events import EventCountdown
-from raftchaos.proxy.heads import ResponseHead
-from raftchaos.proxy.http1 import is_event_stream
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import EditSpec, HttpEditFault, ResponseEditToxic
-from raftchaos.proxy.toxic import ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.faults.base import EditSpec, HttpEditFault, ResponseEditToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.parser import ResponseHead, is_event_stream
+from raftchaos.proxy.protocols.http1.rewrite import Edit
+from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
 _CLOSE_MODES: Final = {"reset": CloseMode.BREAK, "close": CloseMode.CLOSE}
 

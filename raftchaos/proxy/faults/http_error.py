@@ -9,14 +9,14 @@ from typing import ClassVar
 
 from raftchaos.model.provider_errors import ProviderErrorResponse, provider_error_response
 from raftchaos.model.proxy_faults.http_error import HttpErrorParameters
-from raftchaos.proxy.calls import Http2Stream
-from raftchaos.proxy.chance import draw
-from raftchaos.proxy.heads import RequestHead
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import PLAIN_TEXT, HttpFault, HttpToxic
-from raftchaos.proxy.lru import LruTable
-from raftchaos.proxy.matching import ClientKey
-from raftchaos.proxy.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.engine.lru import LruTable
+from raftchaos.proxy.engine.matcher import ClientKey
+from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.faults.base import PLAIN_TEXT, HttpFault, HttpToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.protocols.http2.stream import Http2Stream
 
 _DEFAULT_BODY = "raftchaos: this error was injected by an experiment\n"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.http_modify import HttpModifyParameters
-from raftchaos.proxy.http_fault import EditSpec, HttpEditFault
-from raftchaos.proxy.toxic import DIRECTIONS
+from raftchaos.proxy.engine.toxic import DIRECTIONS
+from raftchaos.proxy.faults.base import EditSpec, HttpEditFault
 
 
 class HttpModify(HttpEditFault):

@@ -11,14 +11,14 @@ from typing import ClassVar, Final
 
 from raftchaos.model.proxy_faults.kafka_error import KafkaErrorParameters, KafkaMatch
 from raftchaos.patterns import Glob
-from raftchaos.proxy import kafka_messages as kafka
-from raftchaos.proxy.commands import UPSTREAM
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.kafka import TOPIC_NAMES, KafkaToxic, RequestChange
-from raftchaos.proxy.kafka_messages import Api, DecodedMessage, RequestHeader
-from raftchaos.proxy.kafka_wire import TAGGED_FIELDS, FieldValues, SchemaField, encode_fields
-from raftchaos.proxy.spoken import ProtocolError
-from raftchaos.proxy.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.kafka import messages as kafka
+from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, SchemaField, encode_fields
+from raftchaos.proxy.protocols.kafka.filter import TOPIC_NAMES, KafkaToxic, RequestChange
+from raftchaos.proxy.protocols.kafka.messages import Api, DecodedMessage, RequestHeader
+from raftchaos.proxy.protocols.request_response import ProtocolError
 
 _WRITE_APIS: Final = (kafka.PRODUCE,)
 _READ_APIS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)

@@ -12,14 +12,14 @@ from typing import ClassVar
 from raftchaos import limits
 from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.latency import LatencyParameters
-from raftchaos.proxy.chance import draw
-from raftchaos.proxy.commands import DOWNSTREAM
-from raftchaos.proxy.editing import Edit, MutableHead
-from raftchaos.proxy.events import EventCountdown
-from raftchaos.proxy.http1 import is_event_stream
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import HttpFault, HttpToxic
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.engine.commands import DOWNSTREAM
+from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.faults.base import HttpFault, HttpToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.parser import is_event_stream
+from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
+from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.limit_data import LimitDataParameters
-from raftchaos.proxy.commands import CloseMode
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.engine.commands import CloseMode
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 
 class LimitDataToxic(ConnectionToxic["LimitData"]):

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.limit_time import LimitTimeParameters
-from raftchaos.proxy.commands import CloseMode
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import ClientInfo, TimedChunks
+from raftchaos.proxy.engine.commands import CloseMode
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 
 class LimitTimeToxic(ConnectionToxic["LimitTime"]):

@@ -6,8 +6,8 @@ import re
 from typing import ClassVar, Final
 
 from raftchaos.model.proxy_faults.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
-from raftchaos.proxy.mysql import error_packet
-from raftchaos.proxy.statement_fault import StatementFault
+from raftchaos.proxy.faults.base import StatementFault
+from raftchaos.proxy.protocols.mysql.filter import error_packet
 
 _ERRORS: Final = {
     "read_only": (

@@ -6,9 +6,9 @@ import re
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.model.proxy_faults.postgresql_error import SQLSTATE_CODES, PostgreSqlErrorParameters
-from raftchaos.proxy.pgwire import encode_error_response
-from raftchaos.proxy.postgresql import PostgresRequest
-from raftchaos.proxy.statement_fault import StatementFault
+from raftchaos.proxy.faults.base import StatementFault
+from raftchaos.proxy.protocols.postgres.codec import encode_error_response
+from raftchaos.proxy.protocols.postgres.filter import PostgresRequest
 
 
 class _Failure(NamedTuple):

@@ -7,11 +7,11 @@ from typing import ClassVar
 
 from raftchaos.core.measures.cells import RATE_LIMITED
 from raftchaos.model.proxy_faults.rate_limit import RateLimitParameters
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import HttpFault, HttpToxic
-from raftchaos.proxy.lru import LruTable
-from raftchaos.proxy.matching import ClientKey, path_of
-from raftchaos.proxy.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.engine.lru import LruTable
+from raftchaos.proxy.engine.matcher import ClientKey, path_of
+from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.faults.base import HttpFault, HttpToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _BODY = b"raftchaos: an experiment limits the rate of requests\n"
 _ROUNDING_TOLERANCE_SECONDS = 1e-9

@@ -12,8 +12,8 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.model.proxy_faults.redis_error import RedisErrorParameters
 from raftchaos.patterns import Glob
-from raftchaos.proxy.refusing import RefusingFault
-from raftchaos.proxy.resp import RedisCommand
+from raftchaos.proxy.faults.base import RefusingFault
+from raftchaos.proxy.protocols.redis.codec import RedisCommand
 
 
 def _command_set(text: str) -> frozenset[str]:

@@ -10,11 +10,11 @@ from typing import ClassVar
 
 from raftchaos import limits
 from raftchaos.model.proxy_faults.reset_peer import ResetPeerParameters
-from raftchaos.proxy.commands import CloseMode
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.engine.commands import CloseMode
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 
 class ResetToxic(ConnectionToxic["ResetPeer"]):

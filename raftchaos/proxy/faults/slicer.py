@@ -7,10 +7,10 @@ from typing import ClassVar, Final
 from raftchaos import limits
 from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.slicer import SlicerParameters
-from raftchaos.proxy.chance import draw
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _NEGLIGIBLE_PAUSE_SECONDS: Final = 0.001
 """Data that fits in one piece and is delayed by at most this much does not test its reader, so it is not counted."""

@@ -6,8 +6,8 @@ from typing import ClassVar
 
 from raftchaos.core.measures.cells import SHAPED
 from raftchaos.model.proxy_faults.slow_close import SlowCloseParameters
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 
 
 class SlowCloseToxic(ConnectionToxic["SlowClose"]):

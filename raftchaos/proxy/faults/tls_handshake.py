@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.model.proxy_faults.tls_handshake import TlsHandshakeParameters
-from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.toxic import ClientInfo
+from raftchaos.proxy.engine.toxic import ClientInfo
+from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 
 _DEFAULT_DELAY_MS: Final = 5000.0
 

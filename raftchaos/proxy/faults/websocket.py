@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.proxy_faults.websocket import WebsocketParameters
-from raftchaos.proxy.chance import ByteCorruptor, draw
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode
-from raftchaos.proxy.editing import Edit, MutableHead
-from raftchaos.proxy.frames import FrameSlice, close_frame
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import HttpFault, HttpToxic
-from raftchaos.proxy.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
+from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
+from raftchaos.proxy.faults.base import HttpFault, HttpToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
+from raftchaos.proxy.protocols.websocket.codec import FrameSlice, close_frame
 
 
 class DisableCompression(Edit):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.proxy.rewriter import HostPort
+from raftchaos.proxy.protocols.address_rewrite import HostPort
 
 
 def proxied_address(server: HostPort) -> HostPort:

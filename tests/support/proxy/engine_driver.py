@@ -8,8 +8,7 @@ from dataclasses import dataclass, field
 from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.model.faults import FAULTS as CATALOGUE
 from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.proxy.cells import TrafficAggregator
-from raftchaos.proxy.commands import (
+from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,
     Close,
@@ -22,12 +21,13 @@ from raftchaos.proxy.commands import (
     Shutdown,
     Wake,
 )
-from raftchaos.proxy.delayline import NEVER, BufferBudget
-from raftchaos.proxy.engine import Engine
+from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
+from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.passing import ExchangeBatch, FastPath
-from raftchaos.proxy.stats import ProxyCounters
-from raftchaos.proxy.toxic import TrafficFault
+from raftchaos.proxy.runtime.fast_path import ExchangeBatch, FastPath
+from raftchaos.proxy.stats.aggregator import TrafficAggregator
+from raftchaos.proxy.stats.counters import ProxyCounters
 
 OPAQUE_DATA = b"\x00" + bytes(range(1, 256)) * 40
 """Bytes that match no known protocol."""

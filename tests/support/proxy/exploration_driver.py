@@ -8,7 +8,7 @@ from typing import Any
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialReport, TrialToken
 from raftchaos.model.weak_spots import Candidate, Exploration
-from raftchaos.proxy.exploring.member import TrialHeaderCodec
+from raftchaos.proxy.explore.baggage import TrialHeaderCodec
 from raftchaos.proxy.faults.explore import Explore
 from raftchaos.records.record import to_plain
 from tests.support.proxy.engine_driver import EngineDriver, complete_parameters

@@ -18,8 +18,8 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.undo_plan import StepOutcome, UndoPass
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.proxy.client import ProxyClient
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.launch import free_port
 
 LEASE_SECONDS = 60.0

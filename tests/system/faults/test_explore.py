@@ -24,7 +24,7 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.core.tickets import Assignment, ResponseClass, TrialReport
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.http_client import http_session
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.exploration_driver import SEED, assignment, candidate, parameters, trial_token
 from tests.support.proxy.process_driver import boot_time, echo, listener
 from tests.support.services.grpc_service import GrpcCartService

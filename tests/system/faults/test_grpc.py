@@ -18,7 +18,7 @@ from raftchaos.address import format_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.engine_driver import complete_parameters
 from tests.support.proxy.process_driver import boot_time
 from tests.support.services.grpc_service import GrpcCartService

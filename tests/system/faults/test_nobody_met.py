@@ -12,7 +12,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.faults import needs
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.host.target_processes import TargetProcesses

@@ -16,7 +16,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from raftchaos.proxy import http2
+from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_helper
 from tests.support.protocols import kafka_wire
@@ -48,16 +48,16 @@ UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websock
 SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n\x81\x02hi"
 CALL = [(b":method", b"POST"), (b":path", b"/shop.Cart/Add"), (b"content-type", b"application/grpc")]
 CALLED = (
-    http2.PREFACE
-    + http2.encode_frame(http2.SETTINGS, 0, 0, b"")
-    + http2.headers_frame(1, CALL)
-    + http2.data_frame(1, b"\0\0\0\0\1q", end=True)
+    http2_codec.PREFACE
+    + http2_codec.encode_frame(http2_codec.SETTINGS, 0, 0, b"")
+    + http2_codec.headers_frame(1, CALL)
+    + http2_codec.data_frame(1, b"\0\0\0\0\1q", end=True)
 )
 CALL_ANSWERED = (
-    http2.encode_frame(http2.SETTINGS, 0, 0, b"")
-    + http2.headers_frame(1, [(b":status", b"200"), (b"content-type", b"application/grpc")])
-    + http2.data_frame(1, b"\0\0\0\0\1a")
-    + http2.headers_frame(1, [(b"grpc-status", b"0")], end=True)
+    http2_codec.encode_frame(http2_codec.SETTINGS, 0, 0, b"")
+    + http2_codec.headers_frame(1, [(b":status", b"200"), (b"content-type", b"application/grpc")])
+    + http2_codec.data_frame(1, b"\0\0\0\0\1a")
+    + http2_codec.headers_frame(1, [(b"grpc-status", b"0")], end=True)
 )
 COUNTED = (b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b":1\r\n")
 LOGGED_IN = (b"\0\0\0\x13\0\3\0\0user\0shop\0\0", b"Z\0\0\0\5I")
@@ -89,7 +89,7 @@ class Service(socketserver.BaseRequestHandler):
                 if answer := next((answer for asked, answer in DATABASES if data == asked), None):
                     self.request.sendall(answer)
                     continue
-                if data.startswith(http2.PREFACE):
+                if data.startswith(http2_codec.PREFACE):
                     self.request.sendall(CALL_ANSWERED)
                     continue
                 for _ in range(data.count(b"\r\n\r\n")):

@@ -24,7 +24,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_termination import check_certificate
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.engine_driver import complete_parameters
 from tests.support.proxy.process_driver import RecordingHttpService, boot_time, read_response, request
 from tests.support.tls.server_certificates import write_certificate

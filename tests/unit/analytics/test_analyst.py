@@ -30,7 +30,7 @@ from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.model.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.recorder import AnalyticsFeed
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.records.frames import frame_receiver
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock

@@ -19,7 +19,7 @@ from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
 from raftchaos.kubernetes import Json, Kubernetes
 from raftchaos.model.resolved import Pod
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 PODS = [{"metadata": {"name": f"web-{one}", "namespace": "shop", "uid": f"uid-{one}"}} for one in range(3)]
 ENABLED = {"raftchaos.io/chaos": "enabled"}

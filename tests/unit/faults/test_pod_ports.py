@@ -23,7 +23,7 @@ from raftchaos.faults.pod_ports import PodRedirector
 from raftchaos.faults.proxy_fault import build_proxy_fault
 from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
 from raftchaos.model.resolved import Pod
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 
 async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(

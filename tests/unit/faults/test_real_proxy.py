@@ -23,7 +23,7 @@ from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until
 

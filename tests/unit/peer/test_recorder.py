@@ -16,7 +16,7 @@ from raftchaos.core.measures.cells import REQUEST, TrafficBucket
 from raftchaos.model.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.recorder import AnalyticsFeed
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.records.frames import frame_receiver
 
 

@@ -14,7 +14,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.proxy.__main__ import new_event_loop
-from raftchaos.proxy.acceptor import ProxyListener
+from raftchaos.proxy.runtime.listener import ProxyListener
 from tests.support.waiting import until
 
 Address = tuple[str, int]
@@ -207,7 +207,7 @@ async def test_an_acceptor_for_which_file_descriptors_are_lacking_lets_nobody_in
 async def test_who_comes_under_a_fault_while_file_descriptors_are_lacking_is_served_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("raftchaos.proxy.acceptor._LISTEN_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("raftchaos.proxy.runtime.listener._LISTEN_RETRY_SECONDS", 0.01)
     served: list[Served] = []
     tries = 0
 

@@ -10,11 +10,11 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.measures.cells import TrafficBucket
 from raftchaos.core.measures.histogram import RELATIVE_ERROR
-from raftchaos.proxy.cells import TrafficAggregator
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.counts import endpoint_of
-from raftchaos.proxy.heads import parse_request
-from raftchaos.proxy.toxic import TrafficFault
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.protocols.http1.parser import parse_request
+from raftchaos.proxy.stats.aggregator import TrafficAggregator
+from raftchaos.proxy.stats.counters import endpoint_of
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer
 from tests.support.waiting import until

@@ -17,8 +17,8 @@ from raftchaos.agent.proxies import ProxyManager
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import AnnouncedServers, ClusterSpec
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, UsageError
-from raftchaos.proxy.cluster import ClusterPortMap
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import CLUSTER_SERVERS
 from tests.support.fakes.fake_data_plane import FakeDataPlane

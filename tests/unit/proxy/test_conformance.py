@@ -12,7 +12,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, listener
 

@@ -21,10 +21,10 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.identity.local import is_listening
-from raftchaos.proxy import control
+from raftchaos.proxy.control import protocol as control_protocol
+from raftchaos.proxy.control.server import open_control_socket
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.process import ProxySupervisor
-from raftchaos.proxy.server import open_control_socket
 from raftchaos.records.record import to_plain
 from raftchaos.records.wire import encode
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, listener, revert
@@ -94,7 +94,7 @@ async def test_a_socket_may_have_a_path_that_is_too_long_for_the_kernel(tmp_path
     await process.start()
     try:
         assert is_listening(path)
-        assert control.call_all(path, [{"do": "hello"}])[0]["pid"] == process.pid
+        assert control_protocol.call_all(path, [{"do": "hello"}])[0]["pid"] == process.pid
         with UndoPass() as undo:
             assert undo.revert_on_proxies([{"socket": str(path), "key": "none"}]) == [{}]
     finally:
@@ -204,11 +204,11 @@ async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket
 
 def test_the_blocking_client_says_when_nobody_listens(tmp_path: Path) -> None:
     with pytest.raises(ProxyUnavailable) as caught:
-        control.call_all(tmp_path / "none.sock", [{"do": "hello"}])
+        control_protocol.call_all(tmp_path / "none.sock", [{"do": "hello"}])
     assert caught.value.details["gone"] is True
 
 
 def test_the_reaper_s_part_imports_nothing_heavy() -> None:
-    code = "import sys, raftchaos.proxy.control; print(*[m for m in sys.modules])"
+    code = "import sys, raftchaos.proxy.control.protocol; print(*[m for m in sys.modules])"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     assert not {"asyncio", "httptools", "uvloop", "pydantic", "ssl"} & set(loaded)

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from raftchaos import limits
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from raftchaos.proxy.chance import draw
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.toxic import TrafficFault
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 

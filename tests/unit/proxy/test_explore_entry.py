@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from raftchaos import limits
 from raftchaos.core.tickets import Assignment, EndpointAssignment, NonParticipantCounts, ResponseClass, TrialToken
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.exploring.choosing import ParticipantSelector
-from raftchaos.proxy.exploring.member import REWRITTEN, TrialHeaderCodec
-from raftchaos.proxy.heads import parse_request
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.explore.baggage import REWRITTEN, TrialHeaderCodec
+from raftchaos.proxy.explore.ingress import ParticipantSelector
+from raftchaos.proxy.protocols.http1.parser import parse_request
 from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo
 from tests.support.proxy.exploration_driver import (
     NOW,

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftchaos.core.proxied import FaultSpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.proxy.chance import draw
+from raftchaos.proxy.engine.hash_random import draw
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, read_response, request
 
 

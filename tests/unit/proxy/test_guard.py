@@ -11,8 +11,8 @@ from pathlib import Path
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.proxy.guard import is_reaper_running
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.reaper_watchdog import is_reaper_running
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time
 
 

@@ -22,8 +22,8 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.identity.stand_in import ensure_host_certificates
-from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.pinned import PinningDetector
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.proxy.tls.pinning import PinningDetector
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate

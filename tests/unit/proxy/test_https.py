@@ -16,7 +16,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.model.described import explain_no_effect
 from raftchaos.model.faults import FAULTS
-from raftchaos.proxy.dataplane import DataPlane
+from raftchaos.proxy.runtime.data_plane import DataPlane
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.model.reasons.execution import ConnectionsUnreadable
-from raftchaos.proxy.inner_tls import StartTlsSession
+from raftchaos.proxy.tls.starttls import StartTlsSession
 from tests.support.protocols.mysql_wire import mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
 from tests.support.proxy.engine_driver import EngineDriver, fault

@@ -11,9 +11,9 @@ from kafka import errors as known
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.proxy_faults.kafka_error import KafkaErrorName
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.counts import STATUS_STRIDE
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.faults.kafka_error import KafkaError
+from raftchaos.proxy.stats.counters import STATUS_STRIDE
 from tests.support.protocols.chunking import random_chunks
 from tests.support.protocols.kafka_wire import (
     MESSAGE_CLASSES,

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from raftchaos.proxy.kafka_addresses import KafkaAddressRewriter
-from raftchaos.proxy.kafka_messages import APIS, FETCH
-from raftchaos.proxy.rewriter import HostPort
+from raftchaos.proxy.protocols.address_rewrite import HostPort
+from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
+from raftchaos.proxy.protocols.kafka.messages import APIS, FETCH
 from tests.support.protocols.address_rewriting import proxied_address
 from tests.support.protocols.chunking import random_chunks
 from tests.support.protocols.kafka_wire import BROKERS, MESSAGE_CLASSES, answer, decode_frame, request, versions

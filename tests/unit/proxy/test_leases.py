@@ -9,7 +9,7 @@ import pytest
 from raftchaos.core.proxied import MAIN_LEASE, NODE_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.table import FaultTable
+from raftchaos.proxy.runtime.fault_table import FaultTable
 
 
 def spec(run: str, end: float, lease: str) -> FaultSpec:

@@ -15,7 +15,7 @@ from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.proxy.dataplane import DataPlane
+from raftchaos.proxy.runtime.data_plane import DataPlane
 from tests.support.proxy.process_driver import echo
 from tests.support.tls.server_certificates import write_certificate
 

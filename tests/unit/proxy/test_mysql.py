@@ -7,7 +7,7 @@ import random
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.documents import resolve_experiment
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.support.proxy.engine_driver import fault

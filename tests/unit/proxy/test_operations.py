@@ -9,9 +9,9 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.proxy.cells import TrafficAggregator
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.statement_names import statement_name
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.support.protocols.postgresql_wire import (
     READY_FOR_QUERY,

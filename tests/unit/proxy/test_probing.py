@@ -7,9 +7,9 @@ import pytest
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
-from raftchaos.proxy.http2 import PREFACE, SETTINGS, encode_frame, headers_frame
-from raftchaos.proxy.toxic import TrafficFault
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, headers_frame
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, fault
 
 PROBES = (

@@ -16,9 +16,8 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import ProxyUnavailable
-from raftchaos.proxy.child import ProxyProcessHandle
-from raftchaos.proxy.client import ProxyClient
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.supervisor import ProxyProcessHandle, ProxySupervisor
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, read_response, request, revert
 from tests.support.waiting import until
 
@@ -145,7 +144,7 @@ async def test_a_process_of_another_release_makes_room(socket_path: Path, monkey
     async with ProxyProcessDriver.open(first) as world:
         pid = first.pid
         await first.stop(shutdown=False)
-        monkeypatch.setattr("raftchaos.proxy.process.VERSION", "999")
+        monkeypatch.setattr("raftchaos.proxy.control.supervisor.VERSION", "999")
         world.process = second = ProxySupervisor(socket_path, SystemClock())
         await second.start()
         assert second.pid != pid

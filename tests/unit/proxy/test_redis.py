@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
 from tests.support.proxy.engine_driver import EngineDriver, fault
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos import limits
-from raftchaos.proxy.redis_addresses import RedisAddressRewriter
-from raftchaos.proxy.rewriter import HostPort
+from raftchaos.proxy.protocols.address_rewrite import HostPort
+from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
 from tests.support.protocols.address_rewriting import proxied_address
 from tests.support.protocols.chunking import random_chunks
 from tests.support.protocols.redis_wire import redis_command

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from raftchaos.proxy.refused import RefusalEstimator, TcpResetCounter
+from raftchaos.proxy.runtime.listener import RefusalEstimator, TcpResetCounter
 
 
 @pytest.mark.parametrize(

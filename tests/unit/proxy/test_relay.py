@@ -15,10 +15,10 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.console.sessions import is_same_user
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.relay import ProxyConnection
-from raftchaos.proxy.toxic import TrafficFault
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.runtime.connection import ProxyConnection
+from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.subprocesses.starting import new_event_loop
 from tests.support.proxy.process_driver import echo
 from tests.support.waiting import finish_closing_after, until

@@ -12,10 +12,9 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.parameters import Pulse
-from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.schedule import PulseSchedule, pulse_schedule
-from raftchaos.proxy.table import FaultTable
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.proxy.runtime.fault_table import FaultTable, PulseSchedule, pulse_schedule
 from raftchaos.records.record import pack, unpack
 
 PULSE = {"activeSeconds": 2.0, "dormantSeconds": 3.0, "initialDelaySeconds": 1.0}

@@ -16,8 +16,8 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import boot_time, listener, request
 from tests.support.waiting import until

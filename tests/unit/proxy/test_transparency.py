@@ -11,10 +11,10 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.model.described import describe_missed_traffic
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.heads import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
-from raftchaos.proxy.http1_messages import UNFOLLOWED_OTHER
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.protocols.http1.framing import UNFOLLOWED_OTHER
+from raftchaos.proxy.protocols.http1.parser import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 

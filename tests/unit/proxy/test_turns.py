@@ -7,7 +7,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.measures.cells import PendingRequests, TrafficBucket, decode_totals
 from raftchaos.core.measures.histogram import RELATIVE_ERROR
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"

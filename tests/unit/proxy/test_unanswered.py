@@ -11,7 +11,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.measures.cells import PendingRequests, RequestTotals, TrafficBucket, decode_totals
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.proxy.commands import UPSTREAM
+from raftchaos.proxy.engine.commands import UPSTREAM
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.proxy.upstream import connect
+from raftchaos.proxy.runtime.upstream import connect
 from raftchaos.subprocesses.starting import new_event_loop
 from tests.support.waiting import finish_closing_after
 

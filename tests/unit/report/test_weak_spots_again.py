@@ -14,8 +14,8 @@ from raftchaos.cli.output import as_yaml
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.proxy_faults.explore import PER_REQUEST_TYPES
 from raftchaos.model.weak_spots import Findings, HeaderPropagation, ProxyReach
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.toxic import FAULTS, TrafficFault
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.toxic import FAULTS, TrafficFault
 from raftchaos.report.regression import regression_experiment
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.proxy.engine_driver import EngineDriver

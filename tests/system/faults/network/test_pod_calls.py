@@ -30,7 +30,7 @@ from raftchaos.faults.network import names, nftables, places, where
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.described import explain_no_effect
 from raftchaos.model.resolved import Pod
-from raftchaos.proxy.process import ProxySupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until

@@ -1,0 +1,21 @@
+"""The control channel between the main process and the proxy process.
+
+The main process holds the *desired state*: which proxies exist, which faults are active, and when their leases end. It
+sends that state over a Unix socket, together with the listening sockets, and fetches effects and traffic statistics in
+return. Either process can outlive the other. A new proxy process receives the desired state again, and a new main
+process *adopts* the proxy process that is still running.
+
+Used by both processes:
+
+- `protocol` defines the messages, and has a blocking client.
+- `client` has the framed channel that passes file descriptors, and the asyncio client.
+
+In the main process:
+
+- `supervisor` starts or adopts the proxy process, pings it, and replaces it if it exits or hangs.
+
+In the proxy process:
+
+- `server` executes requests on the data plane, and exits if no main process connects for too long.
+- `reaper_watchdog` starts a reaper if faults are active and none is running.
+"""

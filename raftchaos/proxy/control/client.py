@@ -1,0 +1,323 @@
+"""The asyncio client of the proxy process's control protocol.
+
+`ProxyClient` has one method for each operation (see `raftchaos.proxy.control.protocol`).
+
+`ControlChannel`, which the server also uses, works on a plain socket because transports cannot pass descriptors.
+"""
+
+from __future__ import annotations
+
+import array
+import asyncio
+import contextlib
+import os
+import socket
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, Self, TypeVar
+
+from msgspec import ValidationError, convert, to_builtins
+
+from raftchaos import limits
+from raftchaos.core.interfaces import HasFileno
+from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
+from raftchaos.files import short_socket_path
+from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.control.messages import (
+    ControlRequest,
+    ControlResponse,
+    LeaseExtension,
+    ProcessInfo,
+    Telemetry,
+    TrialExchange,
+)
+from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES, received_fds
+from raftchaos.proxy.stats.effects import Effects
+from raftchaos.records.record import from_plain
+from raftchaos.records.wire import FrameDecoder, FrameError, decode, encode
+
+_READ_BYTES = 65536
+T = TypeVar("T")
+
+
+class ControlChannel:
+    """Sends and receives framed messages with file descriptors. It supports one sender and one receiver at a time."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        sock.setblocking(False)
+        self._sock = sock
+        self._loop = asyncio.get_running_loop()
+        self._frames = FrameDecoder()
+        self._fds: list[int] = []
+        self._waiters: set[asyncio.Future[None]] = set()
+        self.is_closed = False
+
+    async def send(self, message: Any, fds: Sequence[int] = (), *, timeout: float) -> None:
+        """Send one message within `timeout` seconds. Raises OSError, TimeoutError, or BadFrame if it is too large."""
+        data = memoryview(encode(to_builtins(message, builtin_types=(bytes,))))
+        ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
+        async with asyncio.timeout(timeout):
+            while data:
+                try:
+                    bytes_sent = self._sock.sendmsg([data], ancillary)
+                except BlockingIOError:
+                    await self._wait_until_ready(self._loop.add_writer, self._loop.remove_writer)
+                    continue
+                data = data[bytes_sent:]
+                ancillary = []
+
+    async def receive(self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
+        """Return the next message and its file descriptors, which the caller owns, or None if the other end has closed.
+
+        `timeout` applies to the first byte. A frame that has begun must be complete within `limits.CONTROL_CALL`.
+        Raises OSError, TimeoutError or BadFrame, after which the connection is unusable.
+        """
+        if not self._frames:
+            async with asyncio.timeout(timeout):
+                if not await self._read_more():
+                    return None
+        async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+            while (body := self._frames.next_frame()) is None:
+                if not await self._read_more():
+                    raise FrameError("the connection ended within a frame")
+        try:
+            message = convert(decode(body), message_type)
+        except ValidationError as error:
+            raise FrameError(f"no message: {error}") from None
+        fds = self._fds
+        self._fds = []
+        return message, fds
+
+    def close(self) -> None:
+        """Close the connection and any unclaimed file descriptors. Pending calls raise OSError. Idempotent."""
+        if self.is_closed:
+            return
+        self.is_closed = True
+        for waiter in self._waiters:
+            if not waiter.done():
+                waiter.set_exception(ConnectionError("the connection was closed here"))
+        self._loop.remove_reader(self._sock)
+        self._loop.remove_writer(self._sock)
+        close_all(self._fds)
+        self._fds = []
+        self._sock.close()
+
+    async def _read_more(self) -> bool:
+        """Read more data into the frame buffer. Return False at the end of the stream."""
+        while True:
+            try:
+                data, ancillary, _, _ = self._sock.recvmsg(_READ_BYTES, ANCILLARY_BUFFER_BYTES, socket.MSG_CMSG_CLOEXEC)
+            except BlockingIOError:
+                await self._wait_until_ready(self._loop.add_reader, self._loop.remove_reader)
+                continue
+            self._fds += received_fds(ancillary)
+            if len(self._fds) > limits.MAX_CONTROL_FDS:
+                raise FrameError("too many file descriptors")
+            self._frames.feed(data)
+            return bool(data)
+
+    async def _wait_until_ready(self, register: Callable[..., Any], unregister: Callable[[Any], Any]) -> None:
+        """Wait until the socket is readable or writable, depending on the event loop methods that are passed."""
+        waiter: asyncio.Future[None] = self._loop.create_future()
+        self._waiters.add(waiter)
+        register(self._sock, lambda: None if waiter.done() else waiter.set_result(None))
+        try:
+            await waiter
+        finally:
+            self._waiters.discard(waiter)
+            if not self.is_closed:
+                unregister(self._sock)
+
+
+def close_all(fds: Sequence[int]) -> None:
+    """Close file descriptors, ignoring errors."""
+    for fd in fds:
+        with contextlib.suppress(OSError):
+            os.close(fd)
+
+
+class ProxyClient:
+    """A connection to the proxy process. Concurrent calls are sent one after the other.
+
+    Every call raises Refused if the process rejects it, or FaultRefused if it rejects a fault. If there is no response
+    within the timeout, the call raises ProxyUnavailable and the connection is closed. The time that a call waits for
+    earlier calls does not count toward its timeout.
+    """
+
+    def __init__(self, channel: ControlChannel, path: Path) -> None:
+        self._channel = channel
+        self._path = path
+        self._lock = asyncio.Lock()
+        self._last_request_id = 0
+        self._role = ""
+        self._needs_reconnect = False  # This is set when a call was canceled midway.
+
+    @classmethod
+    async def connect(cls, path: Path, *, timeout: float = limits.CONTROL_CALL_TIMEOUT) -> Self:
+        """Connect to the process that listens at `path`. Raises ProxyUnavailable."""
+        return cls(await cls._open_channel(path, timeout), path)
+
+    @staticmethod
+    async def _open_channel(path: Path, timeout: float) -> ControlChannel:
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        sock.setblocking(False)
+        try:
+            with short_socket_path(path) as name:
+                async with asyncio.timeout(timeout):
+                    await asyncio.get_running_loop().sock_connect(sock, name)
+        except (OSError, TimeoutError) as error:
+            sock.close()
+            raise ProxyUnavailable(f"no proxy process responds at {path}: {error}") from None
+        except asyncio.CancelledError:
+            sock.close()
+            raise
+        return ControlChannel(sock)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the connection is unusable."""
+        return self._channel.is_closed and not self._needs_reconnect
+
+    def close(self) -> None:
+        """Close the connection, leaving the process running. Idempotent."""
+        self._needs_reconnect = False
+        self._channel.close()
+
+    async def call(
+        self,
+        operation: str,
+        argument: Any = None,
+        result_type: type[T] = Any,  # type: ignore[assignment]
+        *,
+        timeout: float = limits.CONTROL_CALL_TIMEOUT,
+    ) -> T:
+        """Send one request, and return its result as `result_type`."""
+        result, fds = await self.call_with_fds(operation, argument, result_type, timeout=timeout)
+        close_all(fds)
+        return result
+
+    async def call_with_fds(
+        self,
+        operation: str,
+        argument: Any,
+        result_type: type[T],
+        fds: Sequence[int] = (),
+        *,
+        timeout: float = limits.CONTROL_CALL_TIMEOUT,
+    ) -> tuple[T, list[int]]:
+        """Send a request with file descriptors. Return the result and the received ones, for the caller to close."""
+        try:
+            async with self._lock, asyncio.timeout(timeout):
+                response, received_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
+            if response.error is None:
+                return from_plain(response.answer, result_type), received_fds
+        except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
+            self.close()
+            raise ProxyUnavailable(
+                f"the proxy process at {self._path} did not serve {operation!r}: {str(error) or type(error).__name__}"
+            ) from None
+        close_all(received_fds)
+        error_class = FaultRefused if operation in ("inject", "set_faults") else Refused
+        raise error_class(response.error)
+
+    async def _reconnect_and_send(
+        self, operation: str, argument: Any, fds: Sequence[int], timeout: float
+    ) -> tuple[ControlResponse, list[int]]:
+        if self._needs_reconnect:
+            self._channel = await self._open_channel(self._path, timeout)
+            self._needs_reconnect = False
+            if self._role:
+                await self._round_trip("hello", self._role, (), timeout)
+        return await self._round_trip(operation, argument, fds, timeout)
+
+    async def _round_trip(
+        self, operation: str, argument: Any, fds: Sequence[int], timeout: float
+    ) -> tuple[ControlResponse, list[int]]:
+        if self._channel.is_closed:
+            raise ConnectionError("the connection is closed")
+        self._last_request_id += 1
+        try:
+            await self._channel.send(ControlRequest(self._last_request_id, operation, argument), fds, timeout=timeout)
+            received = await self._channel.receive(ControlResponse, timeout=timeout)
+        except asyncio.CancelledError:
+            self._needs_reconnect = not self._channel.is_closed
+            self._channel.close()  # A late response would be mistaken for that of the next request.
+            raise
+        if received is None:
+            raise ConnectionError("the connection was closed")
+        response, response_fds = received
+        if response.id != self._last_request_id:
+            close_all(response_fds)
+            raise FrameError("the response belongs to another request")
+        return received
+
+    async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL_TIMEOUT) -> ProcessInfo:
+        """Return the identity and state of the process. A connection with the role "main" keeps the process alive."""
+        process_info = await self.call("hello", role, ProcessInfo, timeout=timeout)
+        self._role = role
+        return process_info
+
+    async def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
+        """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), if that is later."""
+        await self.call("lease", LeaseExtension(end, lease))
+
+    async def add_proxy(self, spec: ProxySpec, listener: HasFileno) -> str:
+        """Start a proxy on a copy of the listening socket, and return the address at which it listens."""
+        address, fds = await self.call_with_fds("add_proxy", spec, str, [listener.fileno()])
+        close_all(fds)
+        return address
+
+    async def remove_proxy(self, name: str) -> None:
+        """Stop a proxy and its connections. Idempotent."""
+        await self.call("remove_proxy", name)
+
+    async def take_sockets(self) -> dict[str, socket.socket]:
+        """Return copies of the listening sockets, by proxy name."""
+        names, fds = await self.call_with_fds("take_sockets", None, list[str])
+        if len(names) != len(fds):
+            close_all(fds)
+            self.close()
+            raise ProxyUnavailable(f"{len(fds)} sockets came for {len(names)} proxies")
+        return {name: socket.socket(fileno=fd) for name, fd in zip(names, fds, strict=True)}
+
+    async def set_faults(self, specs: Sequence[FaultSpec]) -> dict[str, str]:
+        """Make these the only active faults. Return the reason for each refused fault, by key."""
+        return await self.call("set_faults", specs, dict[str, str])
+
+    async def inject(self, spec: FaultSpec) -> None:
+        """Inject a fault or change its parameters. Idempotent."""
+        await self.call("inject", spec)
+
+    async def revert(self, *keys: str) -> dict[str, Effects]:
+        """Revert faults permanently, and return their effects by key. Idempotent."""
+        return await self.call("revert", keys, dict[str, Effects])
+
+    async def active(self) -> dict[str, tuple[str, str]]:
+        """Return the type and the proxy of every active fault, by key."""
+        return await self.call("active", None, dict[str, tuple[str, str]])
+
+    async def effects(self) -> dict[str, Effects]:
+        """Return the effects of all faults that the process knows, by key."""
+        return await self.call("effects", None, dict[str, Effects])
+
+    async def forget(self, key: str) -> None:
+        """Discard the effect of an ended fault."""
+        await self.call("forget", key)
+
+    async def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
+        """Send an assignment to the `explore` faults of a run, and return their trial report since the last call."""
+        return await self.call("exchange", TrialExchange(key_prefix, assignment, sent_at), TrialReport)
+
+    async def telemetry(self) -> Telemetry:
+        """Return the traffic buckets and log lines since the last call, and the traffic totals since the start."""
+        return await self.call("cells", None, Telemetry)
+
+    async def stats(self) -> dict[str, ProxyStatistics]:
+        """Return the counters of each proxy, by name."""
+        return await self.call("stats", None, dict[str, ProxyStatistics])
+
+    async def shutdown(self) -> None:
+        """Ask the process to exit."""
+        await self.call("shutdown")

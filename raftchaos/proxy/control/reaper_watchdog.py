@@ -1,0 +1,57 @@
+"""Makes sure that a reaper is running while faults are active.
+
+The reaper is the watchdog process that reverts all faults when the main process dies. The main process normally starts
+it. If no process holds the reaper's lock file, the proxy process starts a reaper itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.files import is_locked
+from raftchaos.proxy.runtime.fault_table import FaultTable
+from raftchaos.subprocesses import starting
+
+_RESTART_INTERVAL_SECONDS: Final = 2.0  # This is the minimum time between two attempts to start a reaper.
+
+log = logging.getLogger("raftchaos.proxy")
+
+
+def is_reaper_running(lock: Path) -> bool:
+    """Return whether a process holds the reaper's lock. This may block on disk I/O."""
+    try:
+        return is_locked(lock) or not lock.parent.is_dir()
+    except OSError:
+        return True  # The data directory is missing or unreadable, so a new reaper could not work either.
+
+
+async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: Path, has_faults: asyncio.Event) -> None:
+    """Check for a reaper periodically while `has_faults` is set, and start one if needed. Runs until canceled.
+
+    Starting a reaper is always safe, because a second one exits immediately.
+    """
+    reaper: starting.Process | None = None
+    delay = limits.REAPER_POLL_INTERVAL
+    while reaper is not None or await has_faults.wait():
+        await asyncio.sleep(delay)
+        delay = limits.REAPER_POLL_INTERVAL
+        if reaper is not None and reaper.poll() is not None:
+            reaper = None
+        # The lock is checked in a thread, because relayed traffic must not wait for the disk.
+        if reaper is not None or not table.keys() or await asyncio.to_thread(is_reaper_running, lock):
+            continue
+        log.warning("no reaper runs while faults are active; one is started")
+        try:
+            reaper = await asyncio.to_thread(_start_reaper, [*command, "--lease-end", str(table.lease_end)])
+        except OSError as error:
+            log.error("the reaper cannot be started: %s", error)
+        delay = _RESTART_INTERVAL_SECONDS
+
+
+def _start_reaper(command: Sequence[str]) -> starting.Process:
+    return starting.start(command, starting.inherited_environment(), start_new_session=True)

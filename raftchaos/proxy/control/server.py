@@ -1,0 +1,312 @@
+"""The control server of the proxy process, which executes the requests that arrive on its Unix socket.
+
+It serves several clients concurrently, each with one request at a time. The process is *orphaned* while no main process
+is connected, and exits if that lasts too long.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+import stat
+import struct
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any, Final, get_type_hints
+
+from msgspec import ValidationError
+
+from raftchaos import limits, logs
+from raftchaos._version import VERSION
+from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
+from raftchaos.files import short_socket_path
+from raftchaos.proxy.control.client import ControlChannel, close_all
+from raftchaos.proxy.control.messages import (
+    ControlRequest,
+    ControlResponse,
+    LeaseExtension,
+    ProcessInfo,
+    Telemetry,
+    TrialExchange,
+)
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.records.record import from_plain
+from raftchaos.records.wire import FrameError
+
+_MAX_CLIENTS: Final = 16
+
+log = logging.getLogger("raftchaos.proxy")
+HandlerResult = tuple[Any, list[int]]
+"""The result of an operation, and the file descriptors to send with it."""
+_UCRED = struct.Struct("3i")
+
+
+class ControlServer:
+    """Serves the control socket until it is stopped, or has been orphaned for `orphan_timeout` seconds."""
+
+    def __init__(
+        self,
+        data_plane: DataPlane,
+        path: Path,
+        *,
+        log_buffer: logs.RingBufferHandler,
+        orphan_timeout: float = limits.PROXY_ORPHAN_TIMEOUT,
+    ) -> None:
+        """`log_buffer` holds the log lines of this process until the main process fetches them."""
+        self._data_plane = data_plane
+        self._log_buffer = log_buffer
+        self._path = path
+        self._orphan_timeout = orphan_timeout
+        self._main_channels: set[ControlChannel] = set()
+        self._orphan_timer: asyncio.TimerHandle | None = None
+        self._stop_requested = asyncio.Event()
+        self._client_slots = asyncio.Semaphore(_MAX_CLIENTS)
+        methods = {name.removeprefix("_do_"): getattr(self, name) for name in dir(self) if name.startswith("_do_")}
+        self._handlers: dict[str, tuple[Callable[[Any, list[int]], Awaitable[HandlerResult]], Any]] = {
+            name: (method, get_type_hints(method)["what"]) for name, method in methods.items()
+        }
+
+    async def run(self) -> None:
+        """Serve requests until stopped, and then stop the data plane.
+
+        Raises:
+            HostEnvironmentError: The socket cannot be opened, or another process is listening on it.
+        """
+        listener = open_control_socket(self._path)
+        socket_stat = os.stat(self._path)
+        self._reset_orphan_timer()
+        try:
+            async with asyncio.TaskGroup() as group:
+                accept_task = group.create_task(self._accept(listener, group))
+                await self._stop_requested.wait()
+                accept_task.cancel()
+                for channel in list(self._main_channels):
+                    channel.close()
+                raise _StopServing
+        except* _StopServing:
+            log.info("the proxy process ends")
+        finally:
+            listener.close()
+            with contextlib.suppress(OSError):
+                if os.stat(self._path).st_ino == socket_stat.st_ino:
+                    os.unlink(self._path)
+            await self._data_plane.stop()
+
+    def stop(self) -> None:
+        """Make `run` return."""
+        self._stop_requested.set()
+
+    # ---- Clients
+
+    async def _accept(self, listener: socket.socket, group: asyncio.TaskGroup) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            await self._client_slots.acquire()
+            try:
+                sock, _ = await loop.sock_accept(listener)
+            except OSError as error:  # There are too many open files. Retry when some may have been closed.
+                log.warning("a control connection could not be accepted: %s", error)
+                self._client_slots.release()
+                await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
+                continue
+            except asyncio.CancelledError:
+                self._client_slots.release()
+                raise
+            group.create_task(self._serve(ControlChannel(sock), is_authorized(sock)))
+
+    async def _serve(self, channel: ControlChannel, is_allowed: bool) -> None:
+        try:
+            while is_allowed:
+                received = await channel.receive(ControlRequest)
+                if received is None:
+                    return
+                response, fds = await self._handle_request(channel, *received)
+                await channel.send(response, fds, timeout=limits.CONTROL_CALL_TIMEOUT)
+        except (OSError, TimeoutError, FrameError) as error:
+            log.warning("a control connection was closed: %s", str(error) or type(error).__name__)
+        finally:
+            channel.close()
+            self._client_slots.release()
+            if channel in self._main_channels:
+                self._main_channels.discard(channel)
+                self._reset_orphan_timer()
+
+    async def _handle_request(
+        self, channel: ControlChannel, request: ControlRequest, fds: list[int]
+    ) -> tuple[ControlResponse, list[int]]:
+        if request.do == "hello" and request.what == "main":
+            self._main_channels.add(channel)
+            self._reset_orphan_timer()
+        try:
+            if request.do not in self._handlers:
+                raise UsageError(f"{request.do!r} is not an operation of the proxy process")
+            handler, argument_type = self._handlers[request.do]
+            result, response_fds = await handler(from_plain(request.what, argument_type), fds)
+            return ControlResponse(request.id, answer=result), response_fds
+        except (RaftchaosError, ValidationError) as error:
+            return ControlResponse(request.id, str(error)), []
+        except Exception:  # A bug fails this request, but must not stop the relayed traffic.
+            log.exception("the request %r failed", request.do)
+            return ControlResponse(request.id, "the request failed; the proxy's log says why"), []
+        finally:
+            close_all(fds)
+
+    def _reset_orphan_timer(self) -> None:
+        if self._orphan_timer is not None:
+            self._orphan_timer.cancel()
+            self._orphan_timer = None
+        if not self._main_channels:
+            self._orphan_timer = asyncio.get_running_loop().call_later(self._orphan_timeout, self.stop)
+
+    # ---- Operations (see "The control protocol" in DESIGN.md). `_do_NAME` handles the operation NAME, and the
+    # annotation of `what` is the type to which the argument is decoded. Descriptors that a handler leaves in `fds` are
+    # closed.
+
+    async def _do_hello(self, what: str | None, fds: list[int]) -> HandlerResult:
+        table = self._data_plane.fault_table
+        proxies = [proxy.spec for proxy in self._data_plane.proxies.values()]
+        return ProcessInfo(os.getpid(), VERSION, proxies, table.lease_end, table.keys()), []
+
+    async def _do_lease(self, what: LeaseExtension, fds: list[int]) -> HandlerResult:
+        self._data_plane.extend_lease(what.end, what.lease)
+        return None, []
+
+    async def _do_add_proxy(self, what: ProxySpec, fds: list[int]) -> HandlerResult:
+        if len(fds) != 1:
+            raise UsageError(f"{len(fds)} file descriptors came, expected the listening socket")
+        sock = listening_socket(fds[0])
+        fds.clear()
+        return await self._data_plane.add_proxy(what, sock), []
+
+    async def _do_remove_proxy(self, what: str, fds: list[int]) -> HandlerResult:
+        await self._data_plane.remove_proxy(what)
+        return None, []
+
+    async def _do_take_sockets(self, what: None, fds: list[int]) -> HandlerResult:
+        proxies = self._data_plane.proxies
+        return list(proxies), [proxy.sock.fileno() for proxy in proxies.values()]
+
+    async def _do_set_faults(self, what: list[FaultSpec], fds: list[int]) -> HandlerResult:
+        return self._data_plane.set_faults(what), []
+
+    async def _do_inject(self, what: FaultSpec, fds: list[int]) -> HandlerResult:
+        self._data_plane.inject(what)
+        return None, []
+
+    async def _do_revert(self, what: list[str], fds: list[int]) -> HandlerResult:
+        return self._data_plane.revert(what), []
+
+    async def _do_effects(self, what: None, fds: list[int]) -> HandlerResult:
+        return self._data_plane.fault_table.effects(), []
+
+    async def _do_active(self, what: None, fds: list[int]) -> HandlerResult:
+        return self._data_plane.fault_table.active_keys(), []
+
+    async def _do_forget(self, what: str, fds: list[int]) -> HandlerResult:
+        self._data_plane.fault_table.forget(what)
+        return None, []
+
+    async def _do_exchange(self, what: TrialExchange, fds: list[int]) -> HandlerResult:
+        return self._data_plane.exchange(what.key_prefix, what.deal, what.at), []
+
+    async def _do_cells(self, what: None, fds: list[int]) -> HandlerResult:
+        return Telemetry(
+            *self._data_plane.take_buckets(),
+            self._log_buffer.drain(),
+            self._data_plane.aggregator.traffic.to_builtins(),
+        ), []
+
+    async def _do_stats(self, what: None, fds: list[int]) -> HandlerResult:
+        return self._data_plane.stats(), []
+
+    async def _do_shutdown(self, what: None, fds: list[int]) -> HandlerResult:
+        # The delay lets the response go out.
+        asyncio.get_running_loop().call_later(limits.CONTROL_RETRY_DELAY, self.stop)
+        return None, []
+
+
+class _StopServing(Exception):
+    """Raised to cancel all tasks of the server's task group."""
+
+
+def listening_socket(fd: int) -> socket.socket:
+    """Take ownership of a descriptor, and return it as a TCP socket that listens, or did so before a fault.
+
+    Raises:
+        UsageError: The descriptor is anything else. It is then closed.
+    """
+    sock = None
+    try:
+        sock = socket.socket(fileno=fd)
+        is_tcp = sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
+        if is_tcp and sock.getsockname()[1] and not _is_connected(sock):
+            sock.setblocking(False)
+            return sock
+    except OSError:
+        pass  # The descriptor is not a socket, which is reported below.
+    if sock is None:
+        close_all([fd])
+    else:
+        sock.close()
+    raise UsageError("the file descriptor is not a listening TCP socket")
+
+
+def _is_connected(sock: socket.socket) -> bool:
+    try:
+        sock.getpeername()
+    except OSError:
+        return False
+    return True
+
+
+def is_authorized(sock: socket.socket) -> bool:
+    """Return whether the process at the other end belongs to this process's user or to root."""
+    _, uid, _ = _UCRED.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
+    return uid in (0, os.getuid())
+
+
+def open_control_socket(path: Path) -> socket.socket:
+    """Listen at `path`, accessible only to this user. A socket file that a dead process left behind is replaced.
+
+    Raises:
+        HostEnvironmentError: The socket cannot be opened, or the path is in use.
+    """
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        if path.exists():
+            _remove_stale_socket(path)
+        umask = os.umask(0o177)
+        try:
+            with short_socket_path(path) as name:
+                sock.bind(name)
+        finally:
+            os.umask(umask)
+        sock.listen(_MAX_CLIENTS)
+        sock.setblocking(False)
+    except OSError as error:
+        sock.close()
+        raise HostEnvironmentError(f"the control socket {path} cannot be opened: {error}") from None
+    except HostEnvironmentError:
+        sock.close()
+        raise
+    return sock
+
+
+def _remove_stale_socket(path: Path) -> None:
+    if not stat.S_ISSOCK(path.lstat().st_mode):
+        raise HostEnvironmentError(f"{path} is not a socket and does not belong to raftchaos; remove it")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+        probe.settimeout(1.0)
+        try:
+            with short_socket_path(path) as name:
+                probe.connect(name)
+        except (ConnectionRefusedError, FileNotFoundError):
+            path.unlink(missing_ok=True)
+        except TimeoutError:
+            raise HostEnvironmentError(f"a process listens at {path} but does not respond") from None
+        else:
+            raise HostEnvironmentError(f"another proxy process is running at {path}")

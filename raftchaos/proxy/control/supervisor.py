@@ -1,0 +1,557 @@
+"""Supervises the proxy process from within the main process.
+
+The supervisor starts the proxy process, or *adopts* one that has outlived the previous main process. It keeps the
+*desired state*: the listening sockets, the leases and the faults. If the proxy process exits or hangs, the supervisor
+starts another and restores that state.
+
+`ProxyProcessHandle` represents the operating system process, whether it was started or adopted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+from collections import deque
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from typing import Any, Final, Self, TypeVar, cast
+
+from msgspec import structs
+
+from raftchaos import limits
+from raftchaos._version import VERSION
+from raftchaos.clock import Backoff, Clock
+from raftchaos.core.interfaces import HasFileno
+from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
+from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.stats.effects import Effects, merge_effects
+from raftchaos.subprocesses import starting
+from raftchaos.subprocesses.shielded import shielded
+
+
+class ProxyProcessHandle:
+    """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
+
+    def __init__(self, pid: int, popen: starting.Process | None) -> None:
+        """Open the process. `popen` is None if it was adopted. Raises ProcessLookupError if it does not exist."""
+        self.pid = pid
+        self._popen = popen
+        self._pidfd = os.pidfd_open(pid)
+        self._exited = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(self._pidfd, self._on_exit)
+
+    @classmethod
+    def start(cls, socket_path: Path, log_path: Path | None, arguments: Sequence[str] = ()) -> Self:
+        """Start a proxy process in its own session, so that signals to the main process's group do not reach it.
+
+        Its output is appended to `log_path`, or discarded if that is None.
+
+        Raises:
+            HostEnvironmentError: The process cannot be started.
+        """
+        command = starting.python_command("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
+        try:
+            with open(log_path or os.devnull, "ab") as log_file:
+                popen = starting.start(
+                    command, starting.inherited_environment(), stdout=log_file, stderr=log_file, start_new_session=True
+                )
+        except OSError as error:
+            raise HostEnvironmentError(f"the proxy process cannot be started: {error}") from None
+        return cls(popen.pid, popen)
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the process has not exited yet."""
+        return not self._exited.is_set()
+
+    def cpu_ticks(self) -> int:
+        """Return the CPU time that the process has used, in clock ticks."""
+        return self._read_stat()[1]
+
+    def is_hung(self, previous_ticks: int) -> bool:
+        """Return whether the process is making no progress.
+
+        That is the case if it is stopped or dead, or if it has used no CPU time beyond `previous_ticks` and is waiting
+        for neither a CPU nor a disk.
+        """
+        state, ticks = self._read_stat()
+        return state in "TtZX" or (ticks <= previous_ticks and state not in "RD")
+
+    def _read_stat(self) -> tuple[str, int]:
+        """Return the state letter of the process and its CPU time in clock ticks, as proc_pid_stat(5) defines them."""
+        try:
+            text = Path(f"/proc/{self.pid}/stat").read_text(errors="replace")
+        except OSError:
+            return "X", 0
+        fields = text.rpartition(")")[2].split()  # These are the fields after the command name.
+        user_ticks = int(fields[11])
+        system_ticks = int(fields[12])
+        return fields[0], user_ticks + system_ticks
+
+    async def wait(self) -> None:
+        """Wait until the process has exited."""
+        await self._exited.wait()
+
+    def kill(self) -> None:
+        """Send SIGKILL if the process is still running."""
+        if self.is_alive:
+            with contextlib.suppress(ProcessLookupError):
+                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+
+    async def wait_or_kill(self, timeout: float) -> None:
+        """Wait for the process to exit, and release the handle. Kill it after `timeout` seconds or on cancellation."""
+        try:
+            async with asyncio.timeout(timeout):
+                await self.wait()
+        except TimeoutError:
+            self.kill()
+            await self.wait()
+        finally:
+            self.kill()
+            self.release()
+
+    def release(self) -> None:
+        """Close the pidfd, whether or not the process has exited. Idempotent."""
+        if self._pidfd >= 0:
+            self._loop.remove_reader(self._pidfd)
+            os.close(self._pidfd)
+            self._pidfd = -1
+
+    def _on_exit(self) -> None:
+        self._loop.remove_reader(self._pidfd)
+        if self._popen is not None:
+            self._popen.wait()  # The process has exited, so this does not block.
+        self._exited.set()
+
+    def detach(self) -> None:
+        """Release the handle and leave the process running."""
+        self.release()
+        if self._popen is not None:
+            self._popen.returncode = 0  # Otherwise, Python warns that the process is still running.
+
+
+_START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
+_MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
+
+T = TypeVar("T")
+
+log = logging.getLogger("raftchaos.proxy")
+
+
+class ProxySupervisor:
+    """Implements `raftchaos.core.interfaces.ProxyControl` with a real proxy process.
+
+    The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
+    because a restart would break the connections of real clients. The effects that a lost process had reported up to
+    its last ping are kept. `on_ready` is called with the new value whenever `ready` changes.
+    """
+
+    def __init__(
+        self,
+        socket_path: Path,
+        clock: Clock,
+        *,
+        log_path: Path | None = None,
+        arguments: Sequence[str] = (),
+        on_ready: Callable[[bool], None] = lambda ready: None,
+    ) -> None:
+        self._socket_path = socket_path
+        self._clock = clock
+        self._log_path = log_path
+        self._arguments = tuple(arguments)
+        self._on_ready = on_ready
+        self._child: ProxyProcessHandle | None = None
+        self._client: ProxyClient | None = None
+        self._proxies: dict[str, tuple[ProxySpec, HasFileno]] = {}
+        self._desired_faults: dict[str, FaultSpec] = {}
+        self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
+        self._lost_process_effects: dict[str, Effects] = {}
+        self._inherited_sockets: dict[str, HasFileno] = {}  # These come from a process of another release.
+        self._lease_ends = dict.fromkeys(LEASES, 0.0)
+        self._lease_changed = asyncio.Event()
+        self._injections_in_flight = 0
+        self._start_lock = asyncio.Lock()
+        self._task: asyncio.Task[None] | None = None
+        self._calls_in_flight: dict[str, asyncio.Future[Any]] = {}
+        self._pending_reverts: dict[str, None] = {}  # This ordered set has the keys whose revert was not sent yet.
+        self._reverted_effects: dict[str, Effects] = {}  # These are kept until `forget` is called.
+        self._revert_lock = asyncio.Lock()
+        self._buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
+        self.dropped_buckets = 0
+        """The number of traffic buckets that were dropped because they were not fetched in time."""
+        self.traffic = TrafficTotals()
+        """The traffic totals of the process at its last ping.
+
+        The totals of a lost process remain until its successor reports, because a counter that fell to 0 and came back
+        would look like new traffic.
+        """
+        self.restarts = 0
+        """The number of times that a lost process was replaced."""
+
+    # ---- Lifecycle
+
+    async def start(self) -> None:
+        """Adopt the process that answers on the control socket, or start one, and then supervise it.
+
+        Raises:
+            HostEnvironmentError: The process cannot be started.
+            ProxyUnavailable: The process does not respond.
+        """
+        if not await self._adopt():
+            await self._start_process()
+        self._task = asyncio.get_running_loop().create_task(self._run())
+
+    async def stop(self, *, shutdown: bool = True) -> None:
+        """Stop supervising, and end the process unless `shutdown` is false. It is then left for adoption."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+            self._task = None
+        client = self._client
+        child = self._child
+        try:
+            if shutdown and client is not None:
+                with contextlib.suppress(RaftchaosError):
+                    await client.shutdown()
+        finally:
+            self._set_client(None)
+            if child is not None and shutdown:
+                await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
+        if child is not None and not shutdown:
+            child.detach()
+        self._child = None
+
+    @property
+    def ready(self) -> bool:
+        """Whether the process is running, responds, and has received the desired state."""
+        return self._client is not None
+
+    @property
+    def socket_path(self) -> str:
+        """The path of the control socket."""
+        return str(self._socket_path)
+
+    @property
+    def pid(self) -> int | None:
+        """The ID of the current proxy process, or None if there is none."""
+        return None if self._child is None else self._child.pid
+
+    async def _run(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._supervise())
+            group.create_task(self._forward_lease_changes())
+
+    async def _supervise(self) -> None:
+        backoff = Backoff(limits.CONTROL_RETRY_DELAY, _MAX_RESTART_BACKOFF_SECONDS)
+        while True:
+            if self._client is not None:
+                reason = await self._wait_for_failure()
+                log.warning("the proxy process is gone, another is started: %s", reason)
+                backoff.reset()
+            await self._discard_process()
+            try:
+                await self._start_process()
+                self.restarts += 1
+            except RaftchaosError as error:
+                log.error("the proxy process could not be started again: %s", error)
+                await asyncio.sleep(backoff.next())
+
+    async def _wait_for_failure(self) -> str:
+        """Ping the process until it exits or hangs, and return the reason."""
+        child = self._child
+        assert child is not None
+        cpu_ticks = child.cpu_ticks()
+        answered_at = self._clock.boot()
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(limits.CONTROL_PING_INTERVAL):
+                    await child.wait()
+                return "it has ended"
+            try:
+                if self._client is None or self._client.is_closed:  # A call has timed out.
+                    self._client = await self._connect()
+                if self._desired_faults or self._current_effects:
+                    self._current_effects = await self._client.effects()
+                telemetry = await self._client.telemetry()
+                self._store_buckets(telemetry.cells, telemetry.dropped)
+                self.traffic = TrafficTotals.from_builtins(telemetry.traffic)
+                for level, text in telemetry.said:
+                    log.log(level, "%s", text, extra={"component": "proxy"})
+                cpu_ticks = child.cpu_ticks()
+                answered_at = self._clock.boot()
+            except RaftchaosError as error:
+                silent_seconds = self._clock.boot() - answered_at
+                if child.is_alive and (child.is_hung(cpu_ticks) or silent_seconds > limits.CONTROL_BUSY_TIMEOUT):
+                    return str(error)
+                log.warning("the proxy process is busy: it has not responded for %.0f s", silent_seconds)
+
+    async def _discard_process(self) -> None:
+        """Save the effects of a lost process, and kill it if it is still running."""
+        self._set_client(None)
+        for key, effect in self._current_effects.items():
+            self._lost_process_effects[key] = merge_effects([self._lost_process_effects.pop(key, {}), effect])
+        while len(self._lost_process_effects) > limits.MAX_RETAINED_EFFECTS:
+            del self._lost_process_effects[next(iter(self._lost_process_effects))]
+        self._current_effects = {}
+        if self._child is not None:
+            child = self._child
+            self._child = None
+            await child.wait_or_kill(0.0)
+
+    async def _adopt(self) -> bool:
+        """Take over a running proxy process, and return whether that succeeded.
+
+        A process of another release is shut down instead, after its listening sockets have been taken.
+        """
+        try:
+            client = await ProxyClient.connect(self._socket_path)
+            hello = await client.hello()
+            self._child = ProxyProcessHandle(hello.pid, None)
+        except (ProxyUnavailable, ProcessLookupError):
+            return False
+        if hello.version != VERSION:
+            log.info("the proxy process %d is of release %s and is being replaced", self._child.pid, hello.version)
+            self._inherited_sockets = dict(await client.take_sockets())
+            await client.shutdown()
+            client.close()
+            child = self._child
+            self._child = None
+            await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
+            return False
+        log.info("the proxy process %d outlived its main process and continues under this one", self._child.pid)
+        self._current_effects = await client.effects()
+        await client.set_faults(())  # Its faults belong to the previous main process.
+        self._set_client(client)
+        return True
+
+    async def _start_process(self) -> None:
+        """Start a process and send it the desired state."""
+        async with self._start_lock:
+            self._child = ProxyProcessHandle.start(self._socket_path, self._log_path, self._arguments)
+            try:
+                client = await self._connect_when_ready(self._child)
+                await self._restore_state(client)
+            except BaseException:
+                child = self._child
+                self._child = None
+                await child.wait_or_kill(0.0)
+                raise
+            self._set_client(client)
+
+    async def _connect_when_ready(self, child: ProxyProcessHandle) -> ProxyClient:
+        try:
+            async with asyncio.timeout(_START_TIMEOUT_SECONDS):
+                while child.is_alive:
+                    with contextlib.suppress(ProxyUnavailable):
+                        return await self._connect()
+                    await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
+        except TimeoutError:
+            raise ProxyUnavailable(f"the proxy process did not respond within {_START_TIMEOUT_SECONDS:g} s") from None
+        raise ProxyUnavailable(f"the proxy process ended at once; {self._log_path or 'its log'} says why")
+
+    async def _connect(self) -> ProxyClient:
+        client = await ProxyClient.connect(self._socket_path)
+        await client.hello()
+        return client
+
+    async def _restore_state(self, client: ProxyClient) -> None:
+        for proxy, sock in self._proxies.values():
+            await client.add_proxy(proxy, sock)
+        self._drop_expired_faults()
+        await self._send_all_leases(client)
+        refused = await client.set_faults([self._with_lease(spec) for spec in self._desired_faults.values()])
+        for key, reason in refused.items():
+            log.error("the fault %s is no longer active after the restart of the proxy process: %s", key, reason)
+            self._desired_faults.pop(key, None)
+
+    def _set_client(self, client: ProxyClient | None) -> None:
+        previous = self._client
+        self._client = client
+        if previous is not None and previous is not client:
+            previous.close()
+        if (previous is None) != (client is None):
+            self._on_ready(client is not None)
+
+    def _require_client(self) -> ProxyClient:
+        if self._client is None:
+            raise ProxyUnavailable("the proxy process is being started again")
+        return self._client
+
+    # ---- Leases
+
+    def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
+        """Extend a lease without waiting for the process. A process without faults is not woken for this."""
+        self._drop_expired_faults()
+        if end > self._lease_ends[lease]:
+            self._lease_ends[lease] = end
+            if self._desired_faults or self._injections_in_flight:  # Otherwise, the next injection carries the lease.
+                self._lease_changed.set()
+
+    def _drop_expired_faults(self) -> None:
+        now = self._clock.boot()
+        self._desired_faults = {
+            key: spec for key, spec in self._desired_faults.items() if now < self._lease_ends[spec.lease]
+        }
+
+    def _with_lease(self, spec: FaultSpec) -> FaultSpec:
+        return structs.replace(spec, lease_end=max(spec.lease_end, self._lease_ends[spec.lease]))
+
+    async def _send_all_leases(self, client: ProxyClient) -> None:
+        for lease, end in self._lease_ends.items():
+            if end:
+                await client.set_lease(end, lease)
+
+    async def _forward_lease_changes(self) -> None:
+        while True:
+            await self._lease_changed.wait()
+            self._lease_changed.clear()
+            with contextlib.suppress(RaftchaosError):  # A restarted process receives the leases as well.
+                if self._client is not None:
+                    await self._send_all_leases(self._client)
+
+    # ---- Faults
+
+    async def inject(self, wanted: FaultSpec) -> None:
+        """Inject a fault or change its parameters, and return once it is active. Idempotent.
+
+        Raises:
+            FaultRefused: The proxy process rejects the fault.
+            ProxyUnavailable: The proxy process does not respond.
+        """
+        existing = self._desired_faults.get(wanted.key)
+        spec = structs.replace(wanted, began=(existing or wanted).began or self._clock.boot())
+        self.set_lease(wanted.lease_end, wanted.lease)
+        client = self._require_client()
+        if wanted.lease_end < self._lease_ends[wanted.lease]:
+            self._lease_changed.set()
+        self._injections_in_flight += 1
+        try:
+            await client.inject(spec)
+        finally:
+            self._injections_in_flight -= 1
+        self._desired_faults[wanted.key] = spec
+        if self._client is not client:  # The process was lost after it had responded.
+            raise ProxyUnavailable("the proxy process ended during the injection")
+
+    async def revert(self, key: str) -> Effects:
+        """Revert a fault, remove it from the desired state, and return its effect. Idempotent.
+
+        Raises:
+            ProxyUnavailable: A process is running but does not respond. A lost process has no faults, so that is not an
+                error.
+        """
+        self._desired_faults.pop(key, None)
+        effect: Effects = {}
+        try:
+            async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+                async with self._start_lock:
+                    client = self._client
+                if client is not None:
+                    effect = await self._revert_batched(client, key)
+                elif self._child is not None and self._child.is_alive:
+                    raise ProxyUnavailable("the proxy process does not respond; it is being killed")
+        except TimeoutError:
+            raise ProxyUnavailable("the proxy process is being started again") from None
+        except ProxyUnavailable:
+            if self._child is not None and self._child.is_alive:
+                raise
+        self._desired_faults.pop(key, None)  # A concurrent injection may have added it again.
+        return merge_effects([self._lost_process_effects.get(key, {}), effect or self._current_effects.get(key, {})])
+
+    async def _revert_batched(self, client: ProxyClient, key: str) -> Effects:
+        """Revert a fault in one call with all others that were requested while the previous call was in progress."""
+        self._pending_reverts[key] = None
+        async with self._revert_lock:
+            if key in self._pending_reverts:
+                keys = self._pending_reverts
+                self._pending_reverts = {}
+                try:
+                    self._reverted_effects |= await client.revert(*keys)
+                except BaseException:
+                    self._pending_reverts = {**keys, **self._pending_reverts}  # The next call includes them again.
+                    raise
+        return self._reverted_effects.get(key, {})
+
+    async def effects(self) -> dict[str, Effects]:
+        """Return the effects of the active faults and of the reverted ones that were not forgotten, by key."""
+        if self._client is not None:
+            self._current_effects = await self._coalesce("effects", self._client.effects)
+        return {
+            key: merge_effects([self._lost_process_effects.get(key, {}), self._current_effects.get(key, {})])
+            for key in {**self._lost_process_effects, **self._current_effects}
+        }
+
+    async def active_keys(self) -> dict[str, tuple[str, str]]:
+        """Return the type and proxy of each active fault, as the process reports them. Raises ProxyUnavailable."""
+        return await self._coalesce("active", self._require_client().active)
+
+    async def _coalesce(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Share one call among all concurrent callers with the same `name`, because every fault polls the same data."""
+        future = self._calls_in_flight.get(name)
+        if future is None:
+            future = self._calls_in_flight[name] = asyncio.ensure_future(call())
+            future.add_done_callback(lambda _: self._calls_in_flight.pop(name))
+        return cast(T, await shielded(future))
+
+    async def forget(self, key: str) -> None:
+        """Discard the effect of a reverted fault. Idempotent."""
+        for effects_by_key in (self._lost_process_effects, self._current_effects, self._reverted_effects):
+            effects_by_key.pop(key, None)
+        if self._client is not None:
+            await self._client.forget(key)
+
+    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
+        """Send an assignment to the `explore` faults of a run, and return their report. Raises ProxyUnavailable."""
+        return await self._require_client().exchange(key_prefix, deal, self._clock.boot())
+
+    # ---- Proxies
+
+    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
+        """Start a proxy on a listening socket, which the caller continues to own. Idempotent. Raises Refused."""
+        if self._client is not None:
+            try:
+                await self._client.add_proxy(proxy, sock)
+            except ProxyUnavailable:
+                self._proxies[proxy.name] = proxy, sock  # The next process will serve it.
+                raise
+        self._proxies[proxy.name] = proxy, sock
+
+    async def remove_proxy(self, name: str) -> None:
+        """Stop a proxy, and close the process's copy of its socket. Idempotent."""
+        self._proxies.pop(name, None)
+        self._desired_faults = {key: spec for key, spec in self._desired_faults.items() if spec.proxy != name}
+        if self._client is not None:
+            await self._client.remove_proxy(name)
+
+    async def take_sockets(self) -> dict[str, HasFileno]:
+        """Return copies of the process's listening sockets by proxy name. The caller must close them."""
+        inherited = self._inherited_sockets
+        self._inherited_sockets = {}
+        return {**await self._require_client().take_sockets(), **inherited}
+
+    async def proxies(self) -> dict[str, ProxySpec]:
+        """Return the proxies that the process is running. After an adoption, the previous main process created them."""
+        return {spec.name: spec for spec in (await self._require_client().hello()).proxies}
+
+    async def stats(self) -> dict[str, ProxyStatistics]:
+        """Return the traffic counters of each proxy by name, or nothing while there is no process."""
+        return {} if self._client is None else await self._client.stats()
+
+    def take_buckets(self) -> list[bytes]:
+        """Remove and return the encoded traffic buckets, one for each second, oldest first."""
+        buckets = list(self._buckets)
+        self._buckets.clear()
+        return buckets
+
+    def _store_buckets(self, buckets: Sequence[bytes], dropped: int) -> None:
+        free_slots = limits.MAX_QUEUED_BUCKETS - len(self._buckets)
+        self.dropped_buckets += dropped + max(0, len(buckets) - free_slots)
+        self._buckets.extend(buckets)

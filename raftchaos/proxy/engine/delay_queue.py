@@ -1,0 +1,80 @@
+"""A first-in, first-out queue that holds each chunk of bytes until its due time."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.proxy.protocols.http1.framing import Exchange
+
+NEVER: Final = float("inf")
+"""The time of an event that is not scheduled."""
+
+
+class BufferBudget:
+    """The number of bytes in all delay queues of the process, which share one memory limit."""
+
+    __slots__ = ("queued_bytes",)
+
+    def __init__(self) -> None:
+        self.queued_bytes = 0
+
+
+class DelayQueue:
+    """The delayed data of one direction of a connection. A chunk never overtakes an earlier one."""
+
+    __slots__ = ("_budget", "_last_due_at", "chunks", "queued_bytes")
+
+    def __init__(self, budget: BufferBudget) -> None:
+        self._budget = budget
+        self.chunks: deque[tuple[float, bytes, Exchange | None]] = deque()
+        """The queued chunks, oldest first, each as its due time, its bytes and its HTTP exchange."""
+        self._last_due_at = 0.0
+        self.queued_bytes = 0
+
+    def push(self, at: float, data: bytes, exchange: Exchange | None = None) -> None:
+        """Queue `data` until `at`, or until all earlier data is due if that is later."""
+        self._last_due_at = max(self._last_due_at, at)
+        self.chunks.append((self._last_due_at, data, exchange))
+        self._account(len(data))
+
+    def pop_due(self, now: float) -> list[tuple[float, bytes, Exchange | None]]:
+        """Remove and return the chunks that are due."""
+        due_chunks = []
+        size = 0
+        while self.chunks and self.chunks[0][0] <= now:
+            chunk = self.chunks.popleft()
+            size += len(chunk[1])
+            due_chunks.append(chunk)
+        self._account(-size)
+        return due_chunks
+
+    def replace_chunk(self, index: int, data: bytes) -> None:
+        """Replace the bytes of the chunk at `index`, keeping its due time."""
+        at, old_data, exchange = self.chunks[index]
+        self.chunks[index] = at, data, exchange
+        self._account(len(data) - len(old_data))
+
+    def flush(self) -> list[tuple[float, bytes, Exchange | None]]:
+        """Remove and return all chunks."""
+        self._last_due_at = 0.0
+        return self.pop_due(NEVER)
+
+    def next_due_at(self) -> float:
+        """Return the due time of the oldest chunk, or NEVER if the queue is empty."""
+        return self.chunks[0][0] if self.chunks else NEVER
+
+    def is_full(self, limit: int) -> bool:
+        """Return whether reading should pause.
+
+        That is the case if this queue holds more than `limit` bytes, or if it holds more than `limits.PROXY_BUFFER`
+        while the budget of the process is exhausted.
+        """
+        if self.queued_bytes <= min(limit, limits.PROXY_BUFFER_BYTES):
+            return False
+        return self.queued_bytes > limit or self._budget.queued_bytes > limits.MAX_TOTAL_DELAYED_BYTES
+
+    def _account(self, byte_count: int) -> None:
+        self.queued_bytes += byte_count
+        self._budget.queued_bytes += byte_count

@@ -1,0 +1,437 @@
+"""The sans-I/O state machine of one proxied connection: it receives events and returns commands.
+
+The engine combines three parts. The *toxic chain* knows which faults apply to the connection. The *HTTP filter* parses
+messages and calls the toxics that act on them, or delegates to the filter of another protocol. The *pipeline* delays
+the resulting bytes and handles half-closes and backpressure.
+
+While no fault is active, the engine is *passive*: the caller forwards bytes unchanged and only shows them to `track`. A
+fault that is injected in the middle of a keep-alive connection then still knows where the next request starts and which
+responses are outstanding. Otherwise, all data goes through `on_data`.
+
+All times are CLOCK_BOOTTIME seconds. Private methods append their commands to the list `out`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from raftchaos import limits
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, CloseMode, Command, Connect, Reset, Send, Wake
+from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.engine.toxic_chain import ToxicChain
+from raftchaos.proxy.protocols.http1.filter import Http1Filter
+from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
+from raftchaos.proxy.stats.counters import ProxyCounters
+
+
+class Engine:
+    """The state machine of one connection. After a `Close` or `Reset` command, it returns no more commands."""
+
+    __slots__ = (
+        "_chain",
+        "_client_gave_up",
+        "_http_filter",
+        "_linger_until",
+        "_pipeline",
+        "_stats",
+        "_wake_at",
+        "is_ended",
+        "is_passive",
+        "supports_half_close",
+        "track",
+    )
+
+    def __init__(self, stats: ProxyCounters, budget: BufferBudget) -> None:
+        self._stats = stats
+        self._pipeline = Pipeline(budget)
+        self._http_filter = Http1Filter(stats, self._pipeline, self._update_passive)
+        self._chain = ToxicChain(self._http_filter)
+        self._client_gave_up = False  # The client half-closed, and not simply as the end of its request.
+        self._linger_until = NEVER  # While closing, the client has until then to close first.
+        self._wake_at = NEVER  # This is the time of the last Wake command.
+        self.is_ended = False
+        self.supports_half_close = True
+        """Whether each direction can end on its own. With TLS, both end together."""
+        self.is_passive = True
+        """Whether bytes are forwarded unchanged, so that the caller may use `track` instead of `on_data`."""
+        self.track: Callable[[int, bytes, float], bool] = self._http_filter.track
+        """Tracks the messages in data that the caller forwards itself. Use it only while `is_passive` is true."""
+
+    # ---- Events
+
+    def on_open(
+        self, faults: Iterable[TrafficFault], now: float, client: str = "", host: str | None = None
+    ) -> list[Command]:
+        """Handle a new connection.
+
+        Args:
+            faults: The faults that are active on the proxy.
+            client: The IP address of the client.
+            host: The server name from the client's TLS handshake with the proxy, or None if there was no handshake.
+        """
+        out: list[Command] = []
+        if self._stats.current_second.service_speaks_first:
+            self._pipeline.opaque_tracker = OpaqueExchangeTimer(self._stats.current_second)
+            self._pipeline.opaque_tracker.on_client_data(b"", now)
+        self._http_filter.host = host
+        self._chain.open(faults, client, now)
+        self._update_toxics(now, out)
+        self._chain.is_new = self._chain.kubelet_detector is not None or self._chain.awaits_server_name
+        self._advance(now, out)
+        if not self.is_ended:
+            out.insert(0, Connect())
+        elif self._pipeline.opaque_tracker is not None:
+            self._pipeline.opaque_tracker.abandon_request()
+        else:  # A fault ended the connection before the client could send anything.
+            self._stats.current_second.record_unserved(http=self._stats.requests > 0)
+        return out
+
+    def on_data(self, direction: int, data: bytes, now: float) -> list[Command]:
+        """Handle data from the source of `direction`."""
+        out: list[Command] = []
+        chain = self._chain
+        if (
+            self._http_filter.host is None
+            and direction == UPSTREAM
+            and self._http_filter.read_server_name(data)
+            and chain.awaits_server_name
+        ):
+            self._on_server_name(now, out)
+        if (
+            chain.kubelet_detector is not None
+            and not self.is_ended
+            and (is_kubelet := chain.is_kubelet(direction, data)) is not None
+        ):
+            self._on_client_identified(now, out, is_real_client=not is_kubelet)
+        if self.is_ended:
+            return out
+        if direction == UPSTREAM:
+            self._http_filter.on_client_data(data, now, out)
+        else:
+            self._http_filter.on_server_data(data, now, out)
+        self._advance(now, out)
+        return out
+
+    def on_eof(self, direction: int, now: float) -> list[Command]:
+        """Handle the end of the stream from the source of `direction`."""
+        out: list[Command] = []
+        if self.is_ended:
+            return out
+        if direction == UPSTREAM:
+            self._on_client_identified(now, out, is_real_client=False)
+            self._client_gave_up = not self._http_filter.just_sent_request(now)
+            self._record_client_departure(now)
+            if self._pipeline.opaque_tracker is not None:
+                self._pipeline.opaque_tracker.on_client_close(now)
+            if self._http_filter.on_client_close(now, out):
+                self._pipeline.input_ended[UPSTREAM] = True
+        else:
+            self._end_opaque_exchange(in_order=self._client_gave_up)
+            if not self._http_filter.on_server_close(CloseMode.CLOSE, now, out):
+                self._pipeline.input_ended[DOWNSTREAM] = True
+        if not self.supports_half_close and (direction == UPSTREAM or self._pipeline.input_ended[DOWNSTREAM]):
+            self._close(CloseMode.CLOSE, out)
+        self._advance(now, out)
+        return out
+
+    def on_error(self, direction: int, now: float, close_mode: CloseMode = CloseMode.BREAK) -> list[Command]:
+        """Handle a broken connection at the source of `direction`.
+
+        If the client's side broke, both sockets are reset at once. If the service's side broke, the client first
+        receives the pending data, and its connection then ends as `close_mode` says. Pass CLOSE if the service was
+        never reached.
+        """
+        out: list[Command] = []
+        if self.is_ended:
+            return out
+        if direction == UPSTREAM:
+            if self._pipeline.opaque_tracker is not None:
+                self._pipeline.opaque_tracker.on_client_close(now)
+            self._record_client_departure(now)
+            self._finish(Reset(), out)
+            return out
+        self._end_opaque_exchange()
+        self._pipeline.input_ended[UPSTREAM] = True
+        if not self._http_filter.on_server_close(close_mode, now, out):
+            self._pipeline.resets_client = close_mode is CloseMode.BREAK
+            self._pipeline.input_ended[DOWNSTREAM] = True
+        self._advance(now, out)
+        return out
+
+    def _record_client_departure(self, now: float) -> None:
+        if not self._pipeline.input_ended[DOWNSTREAM]:
+            self._http_filter.client_closed_at = self._http_filter.client_closed_at or now
+
+    def _end_opaque_exchange(self, *, in_order: bool = False) -> None:
+        """Tell the opaque tracker that the service will send nothing more, unless data is still queued."""
+        turns = self._pipeline.opaque_tracker
+        if turns is not None and not self._pipeline.has_queued_data(DOWNSTREAM):
+            turns.abandon_request(orderly=in_order)
+
+    def on_wake(self, now: float) -> list[Command]:
+        """Handle the time requested by the last `Wake`. Early or repeated calls are harmless."""
+        out: list[Command] = []
+        self._wake_at = NEVER
+        if now >= self._chain.silence_deadline:
+            self._on_client_identified(now, out, is_real_client=True)
+        self._advance(now, out)
+        return out
+
+    def set_faults(self, faults: Iterable[TrafficFault], now: float) -> list[Command]:
+        """Replace the active faults. Data that a removed fault was holding is released immediately."""
+        out: list[Command] = []
+        if not self.is_ended:
+            self._chain.proxy_faults = list(faults)
+            self._update_toxics(now, out)
+            self._advance(now, out)
+        return out
+
+    def add_protocol_note(self, protocol: str, counter: str) -> None:
+        """Make current and future faults of `protocol` count this connection under the effect `counter`."""
+        self._http_filter.add_protocol_note(protocol, counter)
+
+    def poll_unanswered(self, now: float) -> float:
+        """Return how many seconds the oldest request has been waiting for a response. Call this once per second."""
+        return self._http_filter.poll(now, client_closed=self._client_gave_up)
+
+    def on_abort(self) -> None:
+        """Handle both sockets being closed without a command from this engine."""
+        if not self.is_ended:
+            self._finish(Reset(), [])
+
+    @property
+    def may_respond(self) -> bool:
+        """Whether a fault may answer requests itself. If so, a client that sends without reading needs backpressure."""
+        return bool(self._http_filter.request_toxics) or self._chain.kubelet_detector is not None
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether both directions of a connection without half-close have ended.
+
+        The client may then disconnect while its data is still on the way to the service.
+        """
+        return not self.supports_half_close and all(self._pipeline.input_ended)
+
+    # ---- Support for the fast path without faults
+
+    def skip_exchanges(self, count: int) -> None:
+        """Account for `count` requests and responses that the fast path has forwarded and counted."""
+        self._http_filter.skip_exchanges(count)
+
+    def replay_forwarded(self, direction: int, data: bytes, at: float) -> Sequence[Command]:
+        """Catch up on data that arrived at time `at` and was already forwarded because no fault was active."""
+        if self.is_ended:
+            return ()
+        if self.is_passive:
+            self.track(direction, data, at)
+            return ()
+        return [command for command in self.on_data(direction, data, at) if type(command) is not Send]
+
+    def fast_path_state(self) -> tuple[bool, bool, OpaqueExchangeTimer | None]:
+        """Return the state that the fast path needs.
+
+        The three values are whether the connection is idle between HTTP exchanges, whether its bytes need no parsing at
+        all, and the tracker that times the exchanges of an opaque protocol.
+        """
+        is_idle = self.is_passive and not self.is_ended and self._http_filter.is_idle()
+        return is_idle, self.is_passive and self._http_filter.is_opaque(), self._pipeline.opaque_tracker
+
+    # ---- Support for the fast path with faults that only delay data
+
+    @property
+    def request_count(self) -> int:
+        """The number of requests that have begun on the connection."""
+        return self._http_filter.request_count
+
+    def fast_path_shapers(self) -> tuple[ShapeFunction | None, ShapeFunction | None] | None:
+        """Return the shape function of each direction, or None if the fast path cannot be used.
+
+        In addition to the conditions of `Pipeline.fast_path_shapers`, all toxics must act only on bytes, and the
+        connection must be either opaque or idle between HTTP exchanges.
+        """
+        http_filter = self._http_filter
+        if (
+            not (self._chain.acts_on_bytes_only and self._chain.is_real_client)
+            or http_filter.host is None
+            or http_filter.unparsed_counter
+        ):
+            return None
+        is_eligible = (
+            http_filter.is_opaque()
+            if http_filter.non_http_counter
+            else http_filter.is_idle() and self._pipeline.opaque_tracker is None
+        )
+        return self._pipeline.fast_path_shapers() if is_eligible else None
+
+    @property
+    def is_opaque(self) -> bool:
+        """Whether the bytes of the connection are no longer parsed."""
+        return self._http_filter.is_opaque()
+
+    def record_opaque_data(self, data: bytes, at: float, *, is_response: bool) -> None:
+        """Record that the client of an opaque connection sent this data, or received it if `is_response` is true."""
+        if is_response:
+            self._pipeline.record_response_data(data, at)
+        elif self._pipeline.opaque_tracker is not None:
+            self._pipeline.opaque_tracker.on_client_data(data, at)
+
+    def replay_shaped(self, direction: int, data: bytes, at: float, chunks: TimedChunks) -> list[Command]:
+        """Catch up on a message that the fast path has already shaped. `chunks` is the part that is still unsent."""
+        self._pipeline.preshaped_chunks = chunks
+        try:
+            return self.on_data(direction, data, at)
+        finally:
+            self._pipeline.preshaped_chunks = None
+
+    # ---- Support for splicing
+
+    def spliceable_bytes(self, direction: int) -> int:
+        """Return how many bytes of `direction` may be forwarded without inspection. The result may be negative."""
+        return self._http_filter.skippable_bytes(direction) if self.is_passive else 0
+
+    def on_spliced(self, direction: int, count: int) -> None:
+        """Account for `count` bytes that were forwarded without inspection."""
+        self._http_filter.on_skipped(direction, count)
+
+    # ---- Attaching faults
+
+    def _on_server_name(self, now: float, out: list[Command]) -> None:
+        """Attach the faults that were waiting for the TLS server name, before the service receives the handshake."""
+        self._update_toxics(now, out)
+        self._advance(now, out)
+        self._chain.is_new = self._chain.kubelet_detector is not None
+
+    def _on_client_identified(self, now: float, out: list[Command], *, is_real_client: bool) -> None:
+        """Record whether the connection comes from a real client or from the kubelet. Only the first call counts."""
+        if self._chain.kubelet_detector is None:
+            return
+        self._chain.set_client_kind(is_real_client=is_real_client)
+        if is_real_client:
+            self._update_toxics(now, out)
+            # A fault that closes the connection does so before the service receives data.
+            self._advance(now, out)
+        else:
+            self._http_filter.exclude_from_stats()
+        self._chain.is_new = False
+
+    def _update_toxics(self, now: float, out: list[Command]) -> None:
+        for toxic in self._chain.update(now):
+            self._apply_close_request(toxic, now, out)
+            if self.is_ended:
+                return
+        self._http_filter.set_toxics(self._chain.toxics, now, out)
+        self._pipeline.set_toxics(self._chain.toxics, now, out)
+
+    # ---- Work that follows every event
+
+    def _advance(self, now: float, out: list[Command]) -> None:
+        """Wake toxics, send the data that is due, forward ends, apply backpressure, and schedule the next wake-up."""
+        if self.is_ended:
+            return
+        http_filter = self._http_filter
+        pipeline = self._pipeline
+        if http_filter.pending_replies:
+            http_filter.send_due(now, out)
+        if self._chain.closing_toxics or pipeline.close_mode or http_filter.close_mode is not None:
+            self._poll_toxics(now, out)
+            self._close(http_filter.close_mode, out)
+            if self._has_ended():
+                return
+        next_due_at = pipeline.next_due_at()
+        pause_flags = http_filter.backpressure()
+        if next_due_at <= now or True in pause_flags or pipeline.needs_attention():
+            self._flush_pipeline(now, *pause_flags, out)
+            if self._has_ended() or (True in pipeline.eof_sent and self._finish_if_drained(now, out)):
+                return
+            next_due_at = pipeline.next_due_at()
+        elif http_filter.delivering:
+            http_filter.record_delivered(now)
+        self._update_passive()
+        self._schedule_wake(next_due_at, out)
+
+    def _flush_pipeline(self, now: float, pause_upstream: bool, pause_downstream: bool, out: list[Command]) -> None:
+        """Forward due data and ends. This repeats because one end may cause another."""
+        pipeline = self._pipeline
+        http_filter = self._http_filter
+        pause_upstream = pause_upstream or (self.may_respond and pipeline.is_full(DOWNSTREAM))
+        while True:
+            pipeline.advance(UPSTREAM, now, pause_upstream, out)
+            pipeline.advance(DOWNSTREAM, now, pause_downstream, out)
+            if http_filter.delivering:
+                http_filter.record_delivered(now)
+            if self._chain.closing_toxics or pipeline.close_mode:
+                self._poll_toxics(now, out)  # Data that one toxic released may have reached the next one.
+            if self.is_ended or not pipeline.has_pending_eof():
+                return
+
+    def _poll_toxics(self, now: float, out: list[Command]) -> None:
+        """Wake the toxics that are due, and close the connection if one of them requests it."""
+        for toxic in self._chain.closing_toxics:
+            if toxic.wake_at <= now:
+                toxic.on_wake(now)
+            self._apply_close_request(toxic, now, out)
+            if self.is_ended:
+                return
+        self._close(self._pipeline.close_mode, out)
+
+    def _apply_close_request(self, toxic: Toxic, now: float, out: list[Command]) -> None:
+        """Cut the streams or close the connection if the toxic requests it."""
+        if toxic.cut_mode is not None:
+            cut_mode = toxic.cut_mode
+            toxic.cut_mode = None
+            self._pipeline.cut(toxic, cut_mode, now, out)
+        self._close(toxic.close_mode, out)
+
+    def _close(self, close_mode: CloseMode | None, out: list[Command]) -> None:
+        """Close the connection on behalf of a fault. Do nothing if `close_mode` is None or the connection has ended."""
+        if close_mode is None or self.is_ended:
+            return
+        pipeline = self._pipeline
+        if close_mode is CloseMode.RESET:
+            self._finish(Reset(), out)
+        elif close_mode is CloseMode.HANG_UP:
+            self._finish(Close(), out)
+        elif not all(pipeline.input_ended):
+            pipeline.resets_client = close_mode is CloseMode.BREAK
+            pipeline.input_ended = [True, True]
+            self._http_filter.closing = True
+
+    def _schedule_wake(self, earliest: float, out: list[Command]) -> None:
+        earliest = min(earliest, self._chain.silence_deadline)
+        if self._http_filter.pending_replies or self._linger_until != NEVER:
+            earliest = min(earliest, self._http_filter.next_deadline(), self._linger_until)
+        for toxic in self._chain.closing_toxics:
+            earliest = min(earliest, toxic.wake_at)
+        if earliest < self._wake_at:
+            self._wake_at = earliest
+            out.append(Wake(earliest))
+
+    def _finish_if_drained(self, now: float, out: list[Command]) -> bool:
+        """Finish the connection if the end of a direction allows it, and return whether it has ended."""
+        pipeline = self._pipeline
+        if pipeline.resets_client and pipeline.eof_sent[DOWNSTREAM]:
+            self._finish(Reset(), out)
+        elif all(pipeline.eof_sent) or self._linger_until <= now:
+            self._finish(Close(), out)
+        elif self._http_filter.closing and pipeline.eof_sent[DOWNSTREAM] and self._linger_until == NEVER:
+            self._linger_until = now + limits.PROXY_LINGER_SECONDS
+        return self.is_ended
+
+    def _has_ended(self) -> bool:
+        """Return `is_ended`. Unlike the attribute, a call is not narrowed by mypy after an earlier check."""
+        return self.is_ended
+
+    def _update_passive(self) -> None:
+        """Recompute `is_passive`."""
+        chain = self._chain
+        has_no_faults = not (chain.toxics or chain.kubelet_detector or chain.awaits_server_name)
+        self.is_passive = has_no_faults and self._pipeline.is_idle() and self._http_filter.can_track_passively()
+
+    def _finish(self, command: Close | Reset, out: list[Command]) -> None:
+        self.is_ended = True
+        out.append(command)
+        self._pipeline.discard_all()
+        self._http_filter.on_close()
+        self._chain.close()

@@ -1,0 +1,61 @@
+"""Distinguishes the kubelet's health probes from the clients of a pod by the first bytes of a connection.
+
+The source address does not help, because clients that arrive through a node port have the kubelet's address. However,
+the kubelet opens a new connection for each probe and immediately sends its request in one piece.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
+from raftchaos.proxy.protocols.http1.parser import HEAD_END, HttpParseError, parse_request
+from raftchaos.proxy.protocols.http2 import codec as http2_codec
+
+SILENCE_TIMEOUT_SECONDS: Final = 1.0
+"""The time after which a silent connection counts as a client's. The kubelet sends its request at once."""
+
+
+class KubeletDetector:
+    """Inspects the first bytes of one connection until it is clear whether they are a kubelet probe."""
+
+    __slots__ = ("_http2_stream", "_probes")
+
+    def __init__(self, probes: Sequence[KubeletProbe]) -> None:
+        self._probes = [(unquote_to_bytes(probe.path), probe.agent.encode()) for probe in probes if probe.path]
+        self._http2_stream: http2_codec.DirectionState | None = None  # This is set if the client speaks HTTP/2.
+
+    def is_kubelet(self, data: bytes) -> bool | None:
+        """Return whether the client's next bytes are a kubelet probe, or None if more data is needed."""
+        if self._http2_stream is None and http2_codec.PREFACE.startswith(data[: len(http2_codec.PREFACE)]):
+            self._http2_stream = http2_codec.DirectionState(http2_codec.PREFACE)
+        if self._http2_stream is not None:
+            return self._is_grpc_probe(self._http2_stream, data)
+        try:
+            head = parse_request(data[: head_end.end()]) if (head_end := HEAD_END.search(data)) else None
+        except HttpParseError:
+            return False
+        if head is None:
+            return False
+        user_agents = [value for name, value in head.headers if name.lower() == b"user-agent"]
+        return self._matches_probe(head.target, *user_agents)
+
+    def _is_grpc_probe(self, stream: http2_codec.DirectionState, data: bytes) -> bool | None:
+        if GRPC_HEALTH_PATH.encode() not in dict(self._probes):
+            return False
+        try:
+            for frame in stream.reader.feed(data):
+                if frame.kind == http2_codec.HEADERS:
+                    fields = dict(stream.decoder.decode(frame.payload))
+                    return self._matches_probe(fields.get(b":path", b""), fields.get(b"user-agent", b""))
+        except http2_codec.Http2ParseError:
+            return False
+        return None
+
+    def _matches_probe(self, target: bytes, user_agent: bytes = b"", *_: bytes) -> bool:
+        return any(
+            path == unquote_to_bytes(target) and user_agent.startswith(agent_prefix)
+            for path, agent_prefix in self._probes
+        )

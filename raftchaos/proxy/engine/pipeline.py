@@ -1,0 +1,295 @@
+"""The byte pipeline of one connection: delays, half-closes and backpressure in both directions.
+
+Each toxic that *shapes* a direction, meaning that it decides when bytes are sent, is a stage with its own delay queue.
+Data passes through the stages in the order of their faults. When a fault is reverted, the data of its stage moves on to
+the next stage, and the other stages keep theirs.
+
+The end of a stream (EOF) travels through the same stages after the data, as an empty chunk. Methods append the
+resulting commands to the list `out`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command, Pause, Resume, Send, Shutdown
+from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget, DelayQueue
+from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
+from raftchaos.proxy.stats.command_timer import CommandTimer
+
+DIRECTIONS = (UPSTREAM, DOWNSTREAM)
+_EOF_CHUNK = b""
+
+
+class PipelineStage:
+    """A shaping toxic in one direction, with the data that it is delaying."""
+
+    __slots__ = ("buffer_limit", "queue", "saw_eof", "toxic")
+
+    def __init__(self, toxic: Toxic, direction: int, budget: BufferBudget) -> None:
+        self.toxic = toxic
+        self.buffer_limit = toxic.buffer_limit(direction)
+        self.queue = DelayQueue(budget)
+        self.saw_eof = False
+        """Whether the end of the stream has reached this stage. Any later data is discarded."""
+
+
+class Pipeline:
+    """The stages and the end-of-stream state of both directions. All two-element lists are indexed by direction."""
+
+    __slots__ = (
+        "_cut_modes",
+        "_eof_entered",
+        "_paused",
+        "_stages",
+        "budget",
+        "close_mode",
+        "command_timer",
+        "eof_sent",
+        "input_ended",
+        "opaque_tracker",
+        "preshaped_chunks",
+        "resets_client",
+    )
+
+    def __init__(self, budget: BufferBudget) -> None:
+        self.budget = budget
+        self._paused = [False, False]
+        self._eof_entered = [False, False]  # The end of the stream has entered the stages.
+        self._cut_modes: list[CloseMode | None] = [None, None]  # This is set when a toxic has cut the stream.
+        self._stages: list[list[PipelineStage]] = [[], []]
+        self.input_ended = [False, False]
+        """Whether a direction accepts no more data. Queued data is still sent."""
+        self.resets_client = False
+        """Whether the client's connection is reset, like the service's, once its queued data has been sent."""
+        self.eof_sent = [False, False]
+        """Whether the end of a direction has left the pipeline."""
+        self.close_mode: CloseMode | None = None
+        """The way to close the connection, set once the end from a toxic's cut has left the pipeline."""
+        self.preshaped_chunks: TimedChunks | None = None
+        """The chunks to use for the next `emit`, if the fast path has already called the toxic for that data."""
+        self.opaque_tracker: OpaqueExchangeTimer | None = None
+        """The tracker that times the exchanges of a protocol that is not parsed, while they are being counted."""
+        self.command_timer: CommandTimer | None = None
+        """The timer of commands and queries, if a protocol filter parses them."""
+
+    def is_idle(self) -> bool:
+        """Return whether no data is queued and no direction has ended or is paused."""
+        return not (
+            self.has_queued_data(UPSTREAM)
+            or self.has_queued_data(DOWNSTREAM)
+            or True in self.input_ended
+            or True in self._paused
+        )
+
+    def needs_attention(self) -> bool:
+        """Return whether `advance` has work even if no data is due: an end, a pause or a full queue."""
+        if True in self.input_ended or True in self._paused:
+            return True
+        for stages in self._stages:
+            for stage in stages:
+                if stage.queue.queued_bytes and stage.queue.is_full(stage.buffer_limit):
+                    return True
+        return False
+
+    def has_queued_data(self, direction: int) -> bool:
+        """Return whether data is queued in this direction."""
+        for stage in self._stages[direction]:  # noqa: SIM110 - runs for each chunk, and is twice as fast as any()
+            if stage.queue.chunks:
+                return True
+        return False
+
+    def oldest_queued_exchange(self, direction: int) -> Exchange | None:
+        """Return the exchange of the oldest queued data in this direction, or None if nothing is queued."""
+        for stage in reversed(self._stages[direction]):
+            if stage.queue.chunks:
+                return stage.queue.chunks[0][2]
+        return None
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        """Rebuild the stages for these toxics. The data of a removed stage moves on to the stages that follow it."""
+        for direction in DIRECTIONS:
+            old_stages = self._stages[direction]
+            old_toxics = [stage.toxic for stage in old_stages]
+            # The remaining stages keep their order, or later data would overtake the data that they hold.
+            kept_stages = iter([stage for stage in old_stages if stage.toxic in toxics])
+            shaping_toxics = [toxic for toxic in toxics if toxic.shapes(direction)]
+            stages = [
+                next(kept_stages) if toxic in old_toxics else PipelineStage(toxic, direction, self.budget)
+                for toxic in shaping_toxics
+            ]
+            self._stages[direction] = stages
+            for old_index, stage in reversed(list(enumerate(old_stages))):
+                if stage not in stages:
+                    preceding_stage = next(
+                        (earlier for earlier in reversed(old_stages[:old_index]) if earlier in stages), None
+                    )
+                    index = 0 if preceding_stage is None else stages.index(preceding_stage) + 1
+                    for _, data, exchange in stage.queue.flush():
+                        self._feed_stages(index, direction, exchange, now, data, now, out)
+
+    def emit(self, direction: int, exchange: Exchange | None, data: bytes, now: float, out: list[Command]) -> None:
+        """Feed data into the pipeline, which sends it now or later. Data after the end of a direction is discarded."""
+        if not data or self.input_ended[direction]:
+            return
+        if self.preshaped_chunks is not None:
+            for at, chunk in self.preshaped_chunks:
+                self._send_or_queue(direction, exchange, at, chunk, now, out)
+            self.preshaped_chunks = []
+        elif self._stages[direction]:
+            self._feed_stages(0, direction, exchange, now, data, now, out)
+        else:
+            self._send(direction, data, now, out)
+
+    def _send_or_queue(
+        self, direction: int, exchange: Exchange | None, at: float, chunk: bytes, now: float, out: list[Command]
+    ) -> None:
+        """Send a chunk that the only stage has already shaped, or queue it if it is not due."""
+        queue = self._stages[direction][0].queue
+        if at <= now and not queue.chunks:
+            self._send(direction, chunk, now, out)
+        else:
+            queue.push(at, chunk, exchange)
+
+    def fast_path_shapers(self) -> tuple[ShapeFunction | None, ShapeFunction | None] | None:
+        """Return the shape function of each direction (None if it has no stage), for use by the fast path.
+
+        Return None instead unless the pipeline is idle, each direction has at most one stage, and no stage can close
+        the connection.
+        """
+        upstream_stages, downstream_stages = self._stages
+        if len(upstream_stages) > 1 or len(downstream_stages) > 1 or not self.is_idle():
+            return None
+        if any(stage.saw_eof or stage.toxic.may_close for stage in upstream_stages + downstream_stages):
+            return None
+        return upstream_stages[0].toxic.shape if upstream_stages else None, downstream_stages[
+            0
+        ].toxic.shape if downstream_stages else None
+
+    def _send(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+        if direction == DOWNSTREAM and self.opaque_tracker is not None:
+            self.record_response_data(data, now)
+            if self.command_timer is not None:
+                self.command_timer.on_sent(now, everything=not self.has_queued_data(DOWNSTREAM))
+        out.append(Send(direction, data))
+
+    def record_response_data(self, data: bytes, now: float) -> None:
+        """Tell the opaque tracker that the client receives data, and drop the tracker once it stops counting."""
+        if self.opaque_tracker is not None and not self.opaque_tracker.on_server_data(data, now):
+            self.opaque_tracker = None
+
+    def _feed_stages(
+        self,
+        index: int,
+        direction: int,
+        exchange: Exchange | None,
+        at: float,
+        data: bytes,
+        now: float,
+        out: list[Command],
+    ) -> None:
+        """Pass data, or an end, through the stages from `index` on. It left the previous stage at time `at`."""
+        if not data:
+            self._feed_eof(index, direction, at, now, out)
+            return
+        stages = self._stages[direction]
+        while index < len(stages):
+            stage = stages[index]
+            if stage.saw_eof:
+                return
+            index += 1
+            queue = stage.queue
+            chunks = stage.toxic.shape(direction, exchange, at, data)
+            if len(chunks) == 1 and chunks[0][0] <= now and not queue.chunks:
+                at, data = chunks[0]
+                continue
+            for chunk_at, chunk in chunks:
+                if chunk_at <= now and not queue.chunks:
+                    self._feed_stages(index, direction, exchange, chunk_at, chunk, now, out)
+                else:
+                    queue.push(chunk_at, chunk, exchange)
+            return
+        if not self.eof_sent[direction]:
+            self._send(direction, data, now, out)
+
+    def _feed_eof(self, index: int, direction: int, at: float, now: float, out: list[Command]) -> None:
+        """Pass the end of a direction through the stages from `index` on. Each stage accepts only one end."""
+        for stage in self._stages[direction][index:]:
+            if stage.saw_eof:
+                return
+            stage.saw_eof = True
+            if stage.queue.chunks:
+                stage.toxic.on_end_queued(direction, stage.queue)
+            at = stage.toxic.end_due_at(direction, at)
+            if at > now or stage.queue.chunks:
+                stage.queue.push(at, _EOF_CHUNK)
+                return
+        if self.eof_sent[direction]:
+            return
+        self.eof_sent[direction] = True
+        self.close_mode = self.close_mode or self._cut_modes[direction]
+        if not (self.resets_client and direction == DOWNSTREAM) and self.close_mode is not CloseMode.RESET:
+            out.append(Shutdown(direction))
+
+    def cut(self, toxic: Toxic, close_mode: CloseMode, now: float, out: list[Command]) -> None:
+        """End the streams at the stages of `toxic`, and discard the data that they hold.
+
+        Later stages receive the end after the data that the toxic has let through. When the end leaves the pipeline,
+        the connection closes as `close_mode` says.
+        """
+        for direction in DIRECTIONS:
+            stages = self._stages[direction]
+            for index, stage in enumerate(stages, 1):
+                if stage.toxic is toxic:
+                    stage.saw_eof = True
+                    stage.queue.flush()
+                    self._cut_modes[direction] = close_mode
+                    self._feed_eof(index, direction, now, now, out)
+
+    def advance(self, direction: int, now: float, should_pause: bool, out: list[Command]) -> None:
+        """Send due data, forward an end, and pause or resume reading.
+
+        `should_pause` is true if the caller has its own reason to pause.
+        """
+        if self.input_ended[direction] and not self._eof_entered[direction]:
+            self._eof_entered[direction] = True
+            self._feed_eof(0, direction, now, now, out)
+        may_resume = True  # As hysteresis, reading resumes only when every queue is at most half full.
+        for index, stage in enumerate(self._stages[direction]):
+            queue = stage.queue
+            if queue.chunks and queue.chunks[0][0] <= now:
+                for at, data, exchange in queue.pop_due(now):
+                    self._feed_stages(index + 1, direction, exchange, at, data, now, out)
+            if queue.queued_bytes:
+                should_pause = should_pause or queue.is_full(stage.buffer_limit)
+                may_resume = may_resume and queue.queued_bytes <= stage.buffer_limit // 2
+        if self._paused[direction] is should_pause or (self._paused[direction] and not may_resume):
+            return
+        self._paused[direction] = should_pause
+        out.append(Pause(direction) if should_pause else Resume(direction))
+
+    def has_pending_eof(self) -> bool:
+        """Return whether a direction has ended since the last `advance`."""
+        return self.input_ended != self._eof_entered
+
+    def is_full(self, direction: int) -> bool:
+        """Return whether a queue of this direction is full."""
+        return any(stage.queue.is_full(stage.buffer_limit) for stage in self._stages[direction])
+
+    def next_due_at(self) -> float:
+        """Return the time at which the next chunk is due, or NEVER."""
+        earliest = NEVER
+        for stages in self._stages:
+            for stage in stages:
+                if stage.queue.chunks and stage.queue.chunks[0][0] < earliest:
+                    earliest = stage.queue.chunks[0][0]
+        return earliest
+
+    def discard_all(self) -> None:
+        """Discard all stages and their data."""
+        for stages in self._stages:
+            for stage in stages:
+                stage.queue.flush()
+        self._stages = [[], []]

@@ -1,0 +1,375 @@
+"""The base classes of all proxy faults: `TrafficFault` and `Toxic`.
+
+A `TrafficFault` is one fault on one proxy. It selects connections and creates a `Toxic` for each of them. The toxic
+holds the state of the fault on that connection, and the engine calls its hooks as traffic passes.
+
+Both are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. Random decisions are
+hashes of the run's seed and of the *position* of the connection (and of the request or burst on it), counted from the
+injection. The same seed therefore selects the same connections and requests.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar, Final, NamedTuple, Self
+
+from msgspec import convert
+
+from raftchaos import limits
+from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.proxied import ProxySpec
+from raftchaos.model.parameters.proxied import ProxyParameters
+from raftchaos.model.pod_probes import KubeletProbe
+from raftchaos.model.proxy_faults import proxy_fault_type
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
+from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
+from raftchaos.proxy.engine.hash_random import draw
+from raftchaos.proxy.engine.matcher import ClientSampler, Matcher
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.rewrite import Edit
+from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
+from raftchaos.proxy.protocols.websocket.codec import FrameSlice
+
+DirectedChunks = list[tuple[int, bytes]]
+"""Pieces of data, each with the direction in which to send it."""
+
+TimedChunks = list[tuple[float, bytes]]
+"""Pieces of data, each with the earliest time at which it may be sent."""
+
+ShapeFunction = Callable[[int, Exchange | None, float, bytes], TimedChunks]
+"""The signature of `Toxic.shape`."""
+
+
+class ClientInfo(NamedTuple):
+    """The properties of a connection by which a fault selects it."""
+
+    address: str
+    """The IP address of the client."""
+    is_new: bool = True
+    """Whether the connection is just opening, rather than having been open when the fault was injected."""
+    host: str = ""
+    """The server name that the client sent in its TLS handshake (SNI)."""
+    sampled: dict[TrafficFault, bool] | None = None
+    """An output: each fault that samples connections records here whether this one is in its sample."""
+
+
+class FaultResponse(NamedTuple):
+    """A response that a fault sends in place of the service."""
+
+    data: bytes
+    at: float = 0.0
+    """The earliest time to send it, or 0 for immediately. Later requests on the connection wait as well."""
+
+
+class EffectCounters:
+    """The counters of what a fault has done. Every fault has `touched`, the amount that it actually changed."""
+
+    __slots__ = ("_counts", "connections_seen", "delays")
+
+    def __init__(self) -> None:
+        self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
+        self.connections_seen = 0
+        """The number of connections. It is reported only if all counters are 0, to show that there was traffic."""
+        self.delays = LogHistogram()
+        """The injected delays in milliseconds. The fault table replaces this with a histogram that all faults share."""
+
+    def add_delay(self, seconds: float, counter: str = "") -> None:
+        """Record a delay. If `counter` is given, also increment that counter and `touched`."""
+        counts = self._counts
+        counts["delayedMs"] += seconds * 1000
+        self.delays.add(seconds * 1000)
+        if counter:
+            counts["touched"] += 1
+            counts[counter] += 1
+
+    def add(self, name: str, amount: float = 1) -> None:
+        """Add `amount` to a counter."""
+        self._counts[name] += amount
+
+    def touch(self, name: str, amount: float = 1) -> None:
+        """Add `amount` to a counter and to `touched`. Use this for the things that the fault changes."""
+        self._counts["touched"] += amount
+        self._counts[name] += amount
+
+    def report(self) -> dict[str, int]:
+        """Return all counters, rounded to integers."""
+        counts = {name: round(amount) for name, amount in self._counts.items()}
+        return (
+            {**counts, "connections": self.connections_seen}
+            if self.connections_seen and not any(counts.values())
+            else counts
+        )
+
+
+class Toxic:
+    """The state and behavior of one fault on one connection.
+
+    The default hooks leave the traffic unchanged. A subclass overrides the hooks that it needs, and sets the class
+    attributes that make the engine call them.
+    """
+
+    __slots__ = ("close_mode", "cut_mode", "is_reverted", "wake_at")
+
+    acts_on_frames: ClassVar[bool] = False
+    """Whether the toxic acts on WebSocket messages, through `on_frame`."""
+    acts_on_calls: ClassVar[bool] = False
+    """Whether the toxic acts on HTTP/2 calls, through `on_call`."""
+    protocol: str = ""
+    """The protocol, such as "redis", on whose requests the toxic acts through `refuse`."""
+    may_close: ClassVar[bool] = False
+    """Whether the toxic may set `wake_at`, `close_mode` or `cut_mode`."""
+    acts_on_requests: ClassVar[bool] = False
+    """Whether the toxic acts on HTTP requests. If so, the engine buffers a request head until it is complete."""
+    acts_on_responses: ClassVar[bool] = False
+    """Whether the toxic acts on HTTP responses. If so, the engine buffers a response head until it is complete."""
+
+    def __init__(self) -> None:
+        self.wake_at = NEVER
+        """The time at which the engine should call `on_wake`."""
+        self.close_mode: CloseMode | None = None
+        """Any hook may set this to end the connection."""
+        self.cut_mode: CloseMode | None = None
+        """Any hook of a shaping toxic may set this to end the streams at the toxic's own stage of the pipeline.
+
+        Later stages delay that end like any other. When it leaves the pipeline, the connection ends in this mode.
+        """
+        self.is_reverted = False
+        """Whether the fault was reverted. A message whose edit has begun is still finished, but no longer damaged."""
+
+    @property
+    def acts_on_bytes_only(self) -> bool:
+        """Whether the toxic treats the connection as a byte stream, regardless of its protocol."""
+        return not (
+            self.acts_on_requests
+            or self.acts_on_responses
+            or self.acts_on_frames
+            or self.acts_on_calls
+            or self.protocol
+        )
+
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
+        """Handle a complete request head. Return a response to send in place of the service, or None.
+
+        The toxic may replace `exchange.head`, provided that the request still ends at the same byte.
+        """
+        return None
+
+    def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
+        """Return the edit to apply to an HTTP message whose head is complete, or None.
+
+        The message is the request if `direction` is UPSTREAM, and otherwise the final response, `exchange.response`.
+        """
+        return None
+
+    def on_upgrade(self, exchange: Exchange) -> None:
+        """Handle the request that upgraded the connection to a WebSocket. Called once, if `acts_on_frames` is set."""
+
+    def on_frame(self, direction: int, piece: FrameSlice, between: tuple[bool, bool]) -> DirectedChunks:
+        """Return the data to send in place of a piece of a WebSocket frame.
+
+        `between` says for each direction whether the stream is between two frames, so that another may be inserted.
+        """
+        return [(direction, piece.data)]
+
+    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
+        """Return the action to apply to an HTTP/2 call, or None. Called once for each call.
+
+        If `fresh` is true, the service has not seen the call yet, so the toxic may answer it or replace `call.head`.
+        """
+        return None
+
+    def refuse(self, request: Any) -> bytes | None:
+        """Return the reply to send in place of the service for a request in `protocol`, or None to forward it."""
+        return None
+
+    def amend(self, request: Any) -> Any:
+        """Keep the answer to a query about the server's state consistent with the errors that `refuse` returns.
+
+        Return None if the true answer is consistent. Otherwise, return the data from which the protocol filter builds a
+        different answer.
+        """
+        return None
+
+    @property
+    def is_dropping_message(self) -> bool:
+        """Whether the toxic is partway through dropping a WebSocket message.
+
+        If so, it receives the rest of that message even after its fault was reverted.
+        """
+        return False
+
+    def on_not_http(self, kind: str, count: int = 1) -> None:
+        """Handle traffic that an HTTP toxic cannot affect.
+
+        This is either a connection that does not carry HTTP/1.1 (any longer), or `count` requests that follow a message
+        whose end is ambiguous. `kind` is the name of the effect counter that gives the reason.
+        """
+
+    def shapes(self, direction: int) -> bool:
+        """Return whether data in this direction passes through `shape`. The result must never change."""
+        return False
+
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Return the chunks to send for data that arrived at time `at`. Their times must never decrease.
+
+        `exchange` is the HTTP exchange to which the data belongs, or None for other protocols. A toxic that
+        `acts_on_bytes_only` may rely only on the number of the exchange.
+        """
+        return [(at, data)]
+
+    def buffer_limit(self, direction: int) -> int:
+        """Return how many bytes the toxic may hold in this direction before reading pauses."""
+        return limits.MAX_DELAYED_BYTES
+
+    def end_due_at(self, direction: int, at: float) -> float:
+        """Return when to forward the end of a shaped direction, which arrived at time `at` after all its data."""
+        return at
+
+    def on_end_queued(self, direction: int, line: DelayQueue) -> None:
+        """Handle the end of a shaped direction while data is still queued. The toxic may change that data."""
+
+    def take_over_from(self, predecessor: Toxic) -> None:
+        """Take over the state of the toxic that this one replaces because the fault has new parameters."""
+
+    def on_wake(self, now: float) -> None:
+        """Handle the arrival of `wake_at`. The toxic must set `wake_at` again."""
+
+    def on_close(self) -> None:
+        """Handle the removal of the toxic, because the connection has closed or the fault is no longer active."""
+
+    def on_revert(self, now: float) -> None:
+        """Handle the end of the fault while the connection is still open. The toxic may set `close_mode`."""
+
+
+class TrafficFault(ABC):
+    """A fault on one proxy. It selects connections and requests, and creates the toxics."""
+
+    type: ClassVar[str]
+    """The name of the fault in documents. A subclass that defines it is registered in `FAULTS`."""
+    event_type: ClassVar[str] = "fault"
+    """The event type under which the traffic statistics count the fault's actions."""
+    event_counter: ClassVar[str] = "touched"
+    """The effect counter that gives the number of those events."""
+    spared_probes: Sequence[KubeletProbe] = ()
+    """The kubelet probes that the fault must not affect."""
+
+    def __init_subclass__(cls) -> None:
+        if "type" in vars(cls):
+            FAULTS[cls.type] = cls
+
+    @classmethod
+    def from_parameters(cls, parameters: Mapping[str, Any], seed: int) -> Self:
+        """Create the fault from parameters that are named as in documents.
+
+        Raises:
+            ValueError: The parameters are invalid. They were validated earlier, so this indicates a bug or a sender of
+                another release.
+        """
+        return cls(convert(parameters, proxy_fault_type(cls.type).parameters), seed)
+
+    def __init__(self, parameters: ProxyParameters, seed: int) -> None:
+        self.seed = seed
+        self.effect = EffectCounters()
+        self._next_position = 0
+        self.pulse = parameters.pulse
+        self.probability = parameters.probability
+        self.order = parameters.order
+        """The fault's position among the faults of the proxy. A fault that replaces it has the same order.
+
+        Faults with order 0 come first, in the order of their injection.
+        """
+        self.match = Matcher(parameters.match)
+        self.sample = None if parameters.sample is None else ClientSampler(parameters.sample, seed)
+
+    def bind_to_proxy(self, proxy: ProxySpec) -> None:  # noqa: B027 - most faults do not need it
+        """Prepare the fault for the proxy into which it is about to be injected.
+
+        Raises:
+            ValueError: The fault cannot work on this proxy.
+        """
+
+    def active_parts(self, now: float) -> Sequence[TrafficFault]:
+        """Return the faults to attach to connections now. A composite fault returns its components."""
+        return (self,)
+
+    def next_switch_at(self, now: float) -> float:
+        """Return the time at which `active_parts` will next change by itself."""
+        return NEVER
+
+    def on_replaced(self) -> None:  # noqa: B027 - most faults do not need it
+        """Handle being replaced by another fault. The affected connections must then stay open."""
+
+    def attach(self, client: ClientInfo, now: float) -> Toxic | None:
+        """Return the toxic for a connection, or None if it is not selected. Connections are attached oldest first."""
+        position = self._next_position
+        self._next_position += 1
+        self.effect.connections_seen += 1
+        if not self.match.matches_connection(client.address, client.host):
+            self.count_unmatched()
+            return None
+        if self.probability == 0:
+            self.count_passed()
+            return None
+        return self.create_toxic(position, client, now)
+
+    @abstractmethod
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        """Return the toxic for a matching connection, or None. `position` counts connections since the injection."""
+
+    def selects_connection(self, position: int, client: ClientInfo) -> bool:
+        """Return whether the sample and the probability select this connection, and count it if they do not."""
+        if self.sample is not None:
+            sampled = self.sample.contains(client.address, position)
+            if client.sampled is not None:
+                client.sampled[self] = sampled
+            if not sampled:
+                self.effect.add("control")
+                return False
+        return self.is_hit(position) or self.count_passed()
+
+    def selects_request(
+        self, position: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
+    ) -> bool:
+        """Return whether the matcher, the sample and the probability select a request, and count it if they do not.
+
+        `position` is the position of the connection, and `request_number` that of the request on it.
+        """
+        if not self.match.matches_request(exchange.head):
+            return self.count_unmatched()
+        return self.samples_request(position, client, exchange) and (
+            self.is_hit(position, request_number) or self.count_passed()
+        )
+
+    def samples_request(self, position: int, client: ClientInfo, exchange: Exchange | Http2Stream) -> bool:
+        """Return whether the request is in the sample. If not, count it in the control group."""
+        if self.sample is None:
+            return True
+        sampled = self.sample.contains(client.address, position, exchange.head)
+        exchange.sampled = sampled or bool(exchange.sampled)
+        if not sampled:
+            self.effect.add("control")
+        return sampled
+
+    def count_passed(self) -> bool:
+        """Count a connection or request that the probability did not select, and return False."""
+        self.effect.add("passed")
+        return False
+
+    def count_unmatched(self) -> bool:
+        """Count a connection or request that does not match, and return False."""
+        self.effect.add("unmatched")
+        return False
+
+    def is_hit(self, *position: int | str) -> bool:
+        """Return whether the fault's probability selects this position."""
+        return self.probability == 1 or (self.probability > 0 and draw(self.seed, *position) < self.probability)
+
+
+DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
+"""The directions that each value of the parameter `direction` stands for."""
+
+
+FAULTS: Final[dict[str, type[TrafficFault]]] = {}
+"""All fault classes of the data plane, by type."""

@@ -1,0 +1,138 @@
+"""The chain of toxics on one connection, kept in step with the faults of its proxy.
+
+Two kinds of fault are attached late. A fault that spares kubelet probes waits until the connection is known to come
+from a real client. A fault that matches on the host waits until the client has sent its TLS server name (SNI).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.kubelet_detector import SILENCE_TIMEOUT_SECONDS, KubeletDetector
+from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
+from raftchaos.proxy.protocols.http2.codec import may_be_server_preface
+
+
+class ToxicChain:
+    """The toxics of one connection, in the order of their faults."""
+
+    __slots__ = (
+        "_client_address",
+        "_in_sample",
+        "_toxic_by_fault",
+        "_tracker",
+        "acts_on_bytes_only",
+        "awaits_server_name",
+        "closing_toxics",
+        "is_new",
+        "is_real_client",
+        "kubelet_detector",
+        "proxy_faults",
+        "silence_deadline",
+        "toxics",
+    )
+
+    def __init__(self, tracker: Http1Tracker) -> None:
+        self._tracker = tracker
+        self._client_address = ""
+        self._toxic_by_fault: dict[TrafficFault, Toxic | None] = {}
+        self._in_sample: dict[TrafficFault, bool] = {}  # This has an entry for each fault that samples connections.
+        self.proxy_faults: list[TrafficFault] = []
+        """All faults on the proxy. Call `update` after changing them."""
+        self.toxics: list[Toxic] = []
+        """The toxics of the faults that selected this connection."""
+        self.closing_toxics: list[Toxic] = []
+        """The subset of `toxics` that may close the connection."""
+        self.acts_on_bytes_only = False
+        """Whether there is at least one toxic, and all of them act only on bytes."""
+        self.is_new = True
+        """The value of `ClientInfo.is_new` for faults that are attached now."""
+        self.kubelet_detector: KubeletDetector | None = None
+        """The detector, for as long as it is unclear whether the connection is a kubelet probe."""
+        self.silence_deadline = NEVER
+        """The time at which a connection that is still silent counts as a real client's."""
+        self.is_real_client = True
+        """Whether the connection comes from a real client. While this is false, faults that spare probes are left out.
+        """
+        self.awaits_server_name = False
+        """Whether a fault is waiting for the client's TLS server name."""
+
+    def open(self, faults: Iterable[TrafficFault], address: str, now: float) -> None:
+        """Initialize the chain for a new connection from an IP address, given the faults on the proxy."""
+        self._client_address = address
+        self.proxy_faults = list(faults)
+        if spared_probes := [probe for fault in self.proxy_faults for probe in fault.spared_probes]:
+            self.kubelet_detector = KubeletDetector(spared_probes)
+            self.silence_deadline = now + SILENCE_TIMEOUT_SECONDS
+            self.is_real_client = False
+
+    def is_kubelet(self, direction: int, data: bytes) -> bool | None:
+        """Return whether the first data shows a kubelet probe, or None if more data is needed.
+
+        On a probe's connection the service never speaks first, except to send its HTTP/2 settings.
+        """
+        assert self.kubelet_detector is not None
+        if direction == UPSTREAM:
+            return self.kubelet_detector.is_kubelet(data)
+        return None if may_be_server_preface(data) else False
+
+    def set_client_kind(self, *, is_real_client: bool) -> None:
+        """Record whether the connection comes from a real client or from the kubelet."""
+        self.kubelet_detector = None
+        self.silence_deadline = NEVER
+        self.is_real_client = is_real_client
+
+    def update(self, now: float) -> Iterator[Toxic]:
+        """Attach the faults that apply now, and detach the others.
+
+        This generator yields each detached toxic, because that toxic may want to close the connection. The update is
+        complete only when the generator is exhausted.
+        """
+        faults = [fault for fault in self.proxy_faults if self.is_real_client or not fault.spared_probes]
+        self.awaits_server_name = self._tracker.host is None and any(fault.match.hosts for fault in faults)
+        if self.awaits_server_name:
+            faults = [fault for fault in faults if not fault.match.hosts]
+        previous = self._toxic_by_fault
+        self._toxic_by_fault = {
+            fault: previous[fault] if fault in previous else self._new_toxic(fault, now) for fault in faults
+        }
+        for fault, toxic in previous.items():
+            if toxic is not None and fault not in self._toxic_by_fault:
+                toxic.is_reverted = True
+                self._hand_over_state(fault, toxic)
+                toxic.on_revert(now)
+                toxic.on_close()
+                yield toxic
+        self.toxics = toxics = [toxic for toxic in self._toxic_by_fault.values() if toxic is not None]
+        self.closing_toxics = [toxic for toxic in toxics if toxic.may_close]
+        self.acts_on_bytes_only = bool(toxics) and all(toxic.acts_on_bytes_only for toxic in toxics)
+        memberships = [sampled for fault, sampled in self._in_sample.items() if fault in self._toxic_by_fault]
+        self._tracker.sampled = any(memberships) if memberships else None
+
+    def close(self) -> None:
+        """Detach all toxics because the connection has closed."""
+        for toxic in self.toxics:
+            toxic.on_close()
+        self._toxic_by_fault = {}
+        self.toxics = []
+        self.closing_toxics = []
+        self.awaits_server_name = False
+        self.acts_on_bytes_only = False
+
+    def _hand_over_state(self, fault: TrafficFault, toxic: Toxic) -> None:
+        """Pass the state of a detached toxic to the toxic of the fault that replaces it, if there is one."""
+        for other_fault, successor in self._toxic_by_fault.items():
+            if fault.order and other_fault.order == fault.order and successor is not None:
+                successor.take_over_from(toxic)
+
+    def _new_toxic(self, fault: TrafficFault, now: float) -> Toxic | None:
+        tracker = self._tracker
+        toxic = fault.attach(ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample), now)
+        if toxic is not None:
+            if tracker.non_http_counter and not tracker.unparsed_counter:
+                toxic.on_not_http(tracker.non_http_counter)
+            tracker.replay_protocol_notes(toxic)
+        return toxic

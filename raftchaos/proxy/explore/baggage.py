@@ -1,0 +1,165 @@
+"""Writes, reads and removes the trial token in a request header, by default W3C `baggage`.
+
+A trial token tells the proxies behind the entry which faults to inject into a request. It travels as one *member* of a
+header that the services propagate, next to whatever else that header carries.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import unquote_to_bytes
+from zlib import crc32
+
+from raftchaos.core.tickets import TrialToken
+from raftchaos.proxy.protocols.http1.parser import HeaderFields, RequestHead
+
+REWRITTEN: Final = (-1, b"")
+"""The result of reading a token that is present but has been altered."""
+
+_LIST_HEADERS: Final = ("baggage", "tracestate", "correlation-context")
+"""The headers whose values are comma-separated lists of `key=value`."""
+_LINE_FOLD: Final = re.compile(rb"\r?\n[ \t]+")
+_TRACEPARENT: Final = re.compile(rb"\ntraceparent:", re.I)
+_MAX_PERCENT_DECODINGS: Final = 4
+"""Each service on the way may decode a header once and pass it on decoded."""
+_TOKEN_PATTERN: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
+
+
+class TrialHeaderCodec:
+    """The encoding of one task's trial tokens in one header.
+
+    A token is `<tag><checksum>.<trial number>.<faults>`, where the tag identifies the task. In a list header it is the
+    member `raftchaos=TOKEN`. Any other header is opaque text, which some services propagate only if it consists of
+    letters, digits, `-` and `_`. There, `-raftchaos_TOKEN` is appended, with `_` in place of the dots.
+    """
+
+    def __init__(self, header: str, seed: int) -> None:
+        """Create the codec for a header, whose name must be in lower case."""
+        self._header = header.encode()
+        self._tag = hashlib.blake2b(b"%d" % seed, digest_size=4).hexdigest().encode()
+        self._salt = int(self._tag, 16)
+        if header in _LIST_HEADERS:
+            self._key = b"raftchaos="
+            self._field_separator = b"."
+            self._member_separator = b","
+            key_pattern = rb"(?:\A|,)[\s+]*raftchaos[\s+]*=[\s+]*"  # Some services encode a space as a plus.
+        else:
+            self._key = b"raftchaos_"
+            self._field_separator = b"_"
+            self._member_separator = b"-"
+            key_pattern = rb"raftchaos_"
+        self._is_tracestate = header == "tracestate"
+        self._search_token = re.compile(key_pattern + _TOKEN_PATTERN).search
+        self._search_key = re.compile(key_pattern, re.I).search
+        # Servers that follow CGI treat `-` and `_` in a header's name as the same character.
+        name_pattern = b"[-_]".join(map(re.escape, re.split(rb"[-_]", self._header)))
+        self._header_line = re.compile(rb"\n%s[ \t]*:([^\r\n]*(?:\r?\n[ \t][^\r\n]*)*)\r?" % name_pattern, re.I)
+
+    def _values(self, head: RequestHead) -> Sequence[bytes]:
+        if isinstance(head.fields, bytes):
+            return self._header_line.findall(head.fields)
+        return [value for name, value in head.fields if name == self._header]
+
+    def read(self, head: RequestHead) -> tuple[int, bytes] | None:
+        """Return a request's trial number, and the indexes of its faults separated by `-`.
+
+        Return None if the request has no token of this task, and `REWRITTEN` if its token has been altered.
+        """
+        values = self._values(head)
+        if not values:
+            return None
+        text = b",".join(values)
+        match = self._search_token(text)
+        if b"%" in text and (match is None or self._parse_token(match) is REWRITTEN):
+            match = self._search_token(unquote_to_bytes(text))
+        if match is None:
+            return REWRITTEN if b"RAFTCHAOS" in text else None
+        return self._parse_token(match)
+
+    def _parse_token(self, match: re.Match[bytes]) -> tuple[int, bytes] | None:
+        tag, checksum, payload, number, fault_indexes = match.groups()
+        if tag != self._tag:
+            return REWRITTEN if tag is None else None
+        return (int(number), fault_indexes) if int(checksum, 16) == crc32(payload, self._salt) else REWRITTEN
+
+    def encode_token(self, token: TrialToken) -> bytes:
+        """Return the header member that carries a token."""
+        payload = b"%d%s%s" % (
+            token.number,
+            self._field_separator,
+            b"-".join([b"%d" % fault for fault in token.faults]),
+        )
+        return b"%s%s%08x%s%s" % (self._key, self._tag, crc32(payload, self._salt), self._field_separator, payload)
+
+    def add_token(self, head: RequestHead, member: bytes) -> RequestHead:
+        """Return the head with a member added to the header's first line, since many services read no other line."""
+        fields = head.fields
+        if self._is_tracestate:
+            fields = _with_traceparent(fields, member)
+        if not isinstance(fields, bytes):
+            index = next((index for index, (name, _) in enumerate(fields) if name == self._header), len(fields))
+            value = fields[index][1] if index < len(fields) else b""
+            fields = (*fields[:index], (self._header, self._append_member(value, member)), *fields[index + 1 :])
+        elif match := self._header_line.search(fields):
+            begin, end = match.span(1)
+            fields = fields[:begin] + self._append_member(match[1], member) + fields[end:]
+        else:
+            fields = b"%s%s: %s\r\n\r\n" % (fields[:-2], self._header, member)
+        return RequestHead(head.method, head.target, head.version, fields, *head[4:])
+
+    def _append_member(self, value: bytes, member: bytes) -> bytes:
+        if not value.strip():
+            return value + member
+        if self._is_tracestate:  # W3C Trace Context requires a new member to come first.
+            rest = value.lstrip()
+            return value[: len(value) - len(rest)] + member + b"," + rest
+        return value + self._member_separator + member
+
+    def remove_tokens(self, head: RequestHead) -> RequestHead:
+        """Return the head without any member that resembles a trial token, or the same head if it has none."""
+        values = self._values(head)
+        if not (values and any(map(self._mentions_key, values))):
+            return head
+        if isinstance(head.fields, bytes):
+            return head._replace(fields=self._header_line.sub(self._strip_line, head.fields))
+        remaining = ((name, self._strip_value(value) if name == self._header else value) for name, value in head.fields)
+        return head._replace(fields=tuple((name, value) for name, value in remaining if value or name != self._header))
+
+    def _strip_line(self, line: re.Match[bytes]) -> bytes:
+        if not self._mentions_key(line[1]):
+            return line[0]
+        # Unfold the line first, because the remainder of a folded line could look like the end of the head.
+        remaining = self._strip_value(_LINE_FOLD.sub(b" ", line[1]))
+        if not remaining:
+            return b""
+        line_end = b"\r" if line[0].endswith(b"\r") else b""
+        return b"%s: %s%s" % (line[0].partition(b":")[0], remaining, line_end)
+
+    def _strip_value(self, value: bytes) -> bytes:
+        if self._member_separator != b",":
+            value = value.partition(self._member_separator + self._key)[0]
+        return b",".join(member for member in value.split(b",") if not self._mentions_key(member)).strip()
+
+    def _mentions_key(self, text: bytes) -> bool:
+        for _ in range(_MAX_PERCENT_DECODINGS):
+            if self._search_key(text):
+                return True
+            if b"%" not in text:
+                break
+            text = unquote_to_bytes(text)
+        return False
+
+
+def _with_traceparent(fields: bytes | HeaderFields, member: bytes) -> bytes | HeaderFields:
+    """Add a `traceparent` if there is none, because services drop a `tracestate` that comes without one.
+
+    The new trace is not sampled, so it costs the services nothing.
+    """
+    digits = hashlib.blake2b(member, digest_size=24).hexdigest().encode()
+    parent = b"00-%s-%s-00" % (digits[:32], digits[32:])
+    if isinstance(fields, bytes):
+        return fields if _TRACEPARENT.search(fields) else b"%straceparent: %s\r\n\r\n" % (fields[:-2], parent)
+    return fields if b"traceparent" in dict(fields) else (*fields, (b"traceparent", parent))

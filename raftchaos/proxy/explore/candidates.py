@@ -1,0 +1,134 @@
+"""Builds the proxy faults that implement a *candidate*, which is one kind of fault that a search may inject.
+
+A candidate becomes one ordinary fault for each protocol that its proxy may carry. It applies either to the requests
+whose trial token names it, or, as a *global fault*, to all traffic.
+"""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final, NamedTuple
+
+from raftchaos.core.tickets import InjectionCounts
+from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
+from raftchaos.model.parameters.proxied import ProxyParameters
+from raftchaos.model.problem_text import format_problem
+from raftchaos.model.proxy_faults.explore import BYTE_STREAM_TYPES, validate_candidate
+from raftchaos.model.weak_spots import Candidate
+from raftchaos.proxy.engine.commands import UPSTREAM, CloseMode
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
+
+_HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
+
+
+class CandidateEffect(EffectCounters, ExchangeObserver):
+    """Counts the changes that one candidate makes and the responses to its requests.
+
+    All effects are also forwarded to the effect of the whole search.
+    """
+
+    __slots__ = ("_answered", "_changed", "_fault_index", "_search_effect")
+
+    def __init__(self, fault_index: int, search_effect: EffectCounters) -> None:
+        super().__init__()
+        self._fault_index = fault_index
+        self._search_effect = search_effect
+        self._changed = self._answered = 0
+
+    def add_delay(self, seconds: float, what: str = "") -> None:
+        self._changed += bool(what)
+        self._search_effect.add_delay(seconds, what)
+
+    def add(self, name: str, amount: float = 1) -> None:
+        self._search_effect.add(name, amount)
+
+    def touch(self, name: str, amount: float = 1) -> None:
+        self._changed += bool(amount)
+        self._search_effect.touch(name, amount)
+
+    def on_complete(self, status: int, seconds: float) -> None:
+        self._answered += bool(status)
+
+    def take_counts(self) -> InjectionCounts | None:
+        """Return and reset the counts, or return None if both are zero."""
+        changed = self._changed
+        answered = self._answered
+        self._changed = 0
+        self._answered = 0
+        return InjectionCounts(self._fault_index, changed, answered) if changed or answered else None
+
+
+class RequestFaults(NamedTuple):
+    """The faults that implement a candidate for one HTTP/1.1 request and for one gRPC call."""
+
+    http: TrafficFault
+    grpc: TrafficFault | None
+    effect: CandidateEffect
+
+
+def build_request_faults(candidate: Candidate, seed: int, effect: CandidateEffect) -> RequestFaults:
+    """Build the faults for requests whose trial token names this candidate.
+
+    Raises:
+        ValueError: The candidate is invalid.
+    """
+    fault = _decode(candidate)
+    http = over_http(fault, in_turns=candidate.everybody)
+    grpc = over_grpc(fault)
+    return RequestFaults(_build(http, seed), grpc and _build(grpc, seed), effect)
+
+
+def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:
+    """Build the faults that apply this candidate to all traffic.
+
+    Raises:
+        ValueError: The candidate is invalid.
+    """
+    fault = _decode(candidate)
+    http = over_http(fault, in_turns=candidate.everybody)
+    grpc = None if candidate.type in BYTE_STREAM_TYPES else over_grpc(fault)
+    faults = [_build(variant, seed) for variant in (http, grpc) if variant is not None]
+    return [*faults, _ResetNonHttp(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
+
+
+def _decode(candidate: Candidate) -> CandidateFault:
+    if violation := validate_candidate(candidate.type, candidate.parameters, is_global=candidate.everybody):
+        raise ValueError(format_problem(f"{candidate.type} as {candidate}", violation))
+    return decode_candidate(candidate)
+
+
+def _build(fault: CandidateFault, seed: int) -> TrafficFault:
+    return FAULTS[fault.type](fault.parameters, seed)
+
+
+class _ResetNonHttp(TrafficFault):
+    """Resets the connections of protocols other than HTTP, as their equivalent of an HTTP error."""
+
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
+        return _ResetNonHttpToxic(self)
+
+
+class _ResetNonHttpToxic(Toxic):
+    __slots__ = ("_fault",)
+
+    may_close: ClassVar[bool] = True
+
+    def __init__(self, fault: TrafficFault) -> None:
+        super().__init__()
+        self._fault = fault
+
+    @property
+    def acts_on_bytes_only(self) -> bool:
+        return False  # HTTP requests are not affected.
+
+    def on_not_http(self, kind: str, count: int = 1) -> None:
+        if self.close_mode is None and not kind.startswith(_HTTP_RELATED_KINDS):
+            self.close_mode = CloseMode.RESET
+            self._fault.effect.touch("connections")
+
+    def shapes(self, direction: int) -> bool:
+        return direction == UPSTREAM
+
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        return [(at if self.close_mode is None else NEVER, data)]

@@ -1,0 +1,312 @@
+"""The entry of a search for weak spots: the proxy in front of the service.
+
+The entry attaches a *trial token* to some requests, the *participants*. The token names the faults that the other
+proxies inject into that request. The entry reports the outcome of each participant, and counts all other requests by
+endpoint. It removes tokens that come from outside, and never selects a health check.
+
+`ParticipantSelector` chooses the requests that get a token. It enforces the document's limits, whatever an
+assignment asks for.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import ClassVar, Final
+
+from raftchaos import limits
+from raftchaos.core.measures.cells import OTHER
+from raftchaos.core.tickets import (
+    WILDCARD,
+    Assignment,
+    EndpointAssignment,
+    NonParticipantCounts,
+    ResponseClass,
+    TrialOutcome,
+    TrialReport,
+    TrialToken,
+    endpoint_families,
+)
+from raftchaos.model.parameters.proxied import ProxyParameters
+from raftchaos.model.weak_spots import PROBE_HEADER, Exploration
+from raftchaos.proxy.engine.hash_random import RandomSequence
+from raftchaos.proxy.engine.matcher import path_of
+from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic, TrafficFault
+from raftchaos.proxy.explore.baggage import TrialHeaderCodec
+from raftchaos.proxy.explore.classifier import INSPECTED_BODY_BYTES, classify_response, response_fingerprint
+from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
+from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
+from raftchaos.proxy.stats.counters import endpoint_of, is_failure
+from raftchaos.records.record import MAX_INT64
+
+_MAX_BURST: Final = 2
+"""The number of participants that can be saved up during a time without any."""
+_MAX_REMEMBERED_ENDPOINTS: Final = 1_000
+"""Beyond this number, the endpoint that has had no assignment for the longest time is forgotten."""
+_EPSILON: Final = 1e-9
+"""The tolerance for rounding errors: twenty times 0.05 must count as 1."""
+
+
+class _EndpointBucket:
+    """An endpoint's credit toward its next participant. It outlasts assignments, since a rare endpoint needs many."""
+
+    __slots__ = ("credit", "queue_position", "required_credit", "share", "tokens")
+
+    def __init__(self) -> None:
+        self.share = 0.0
+        self.tokens: deque[TrialToken] = deque()
+        self.credit = 0.0
+        """The participants that the endpoint's requests have earned and that it has not had yet."""
+        self.required_credit = 0.0
+        """The randomized credit at which the next participant is due, or 0 if it has not been chosen yet."""
+        self.queue_position = 0.0
+        """The total credit at which the endpoint is next in line, or 0 if it is not waiting."""
+
+
+class ParticipantSelector:
+    """A two-level token bucket that selects the participants among the entry's requests.
+
+    Each request earns credit for its endpoint, and for all endpoints together. A request takes part when both levels
+    have earned a whole participant. Endpoints queue for the shared credit, so that a busy one cannot take all of it.
+    """
+
+    def __init__(self, customers_share: float, seed: int) -> None:
+        self._total_share = customers_share
+        self._max_endpoint_share = max(customers_share, limits.MAX_ENDPOINT_SHARE)
+        self._random: Callable[[], float] = RandomSequence(seed, "participants").next
+        self._buckets: dict[str, _EndpointBucket] = {}
+        self._assigned: dict[str, _EndpointBucket] = {}
+        self._has_wildcards = False
+        self._requests = 0
+        self._last_queue_position = 0.0
+
+    def replace(self, assignments: Sequence[EndpointAssignment]) -> list[int]:
+        """Replace all trial tokens, and return the numbers of the old ones that were not used."""
+        unused: list[int] = []
+        for previous in self._assigned.values():
+            unused += (token.number for token in previous.tokens)
+            previous.tokens.clear()
+        self._assigned = {}
+        self._has_wildcards = any(WILDCARD in assignment.endpoint for assignment in assignments)
+        for assignment in assignments:
+            bucket = self._buckets.pop(assignment.endpoint, None) or _EndpointBucket()
+            self._assigned[assignment.endpoint] = self._buckets[assignment.endpoint] = bucket
+            bucket.share = min(assignment.share, self._max_endpoint_share)
+            bucket.tokens.extend(assignment.tokens)
+        while len(self._buckets) > _MAX_REMEMBERED_ENDPOINTS:
+            del self._buckets[next(iter(self._buckets))]
+        return unused
+
+    def select(self, name: str) -> TrialToken | None:
+        """Count a request to the named endpoint, and return its trial token if it takes part."""
+        self._requests += 1
+        bucket = self._assigned.get(name)
+        if bucket is None and self._has_wildcards:
+            bucket = next(filter(None, map(self._assigned.get, endpoint_families(name))), None)
+        if bucket is None or not bucket.tokens:
+            return None
+        bucket.credit = credit = min(bucket.credit + bucket.share, 2.0)
+        if credit + _EPSILON < 1:
+            return None
+        total_credit = self._requests * self._total_share + _EPSILON
+        if not bucket.queue_position:
+            # Without jitter, every twentieth request might always be the same step of a cycle that clients repeat.
+            bucket.required_credit = bucket.required_credit or 1 + (1 - bucket.share) * self._random()
+            if credit + _EPSILON < bucket.required_credit:
+                return None
+            bucket.queue_position = self._last_queue_position = (
+                max(self._last_queue_position, total_credit - _MAX_BURST) + 1
+            )
+        if total_credit < bucket.queue_position:
+            return None
+        bucket.credit -= 1
+        bucket.required_credit = bucket.queue_position = 0.0
+        return bucket.tokens.popleft()
+
+
+_MAX_COUNTED_ENDPOINTS: Final = 1_000
+"""The limit between two reports. Requests to further endpoints count as `OTHER`."""
+_MAX_REPORTED_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
+_SEARCH_HEALTH_CHECK: Final = re.compile(
+    rb"\n(?:%s:|user-agent: *(?:kube-probe|elb-healthchecker|googlehc|envoy/hc|consul health))"
+    % PROBE_HEADER.lower().encode(),
+    re.I,
+).search
+"""Finds the headers of probes and health checks. Failing those would distort a verdict, or get a server restarted or
+taken out of service.
+"""
+_GRPC_HEALTH: Final = b"/grpc.health."
+
+
+class _NonParticipantWatcher(ExchangeObserver):
+    """Counts a request without a trial token when it ends."""
+
+    __slots__ = ("_endpoint", "_entry")
+
+    def __init__(self, entry: SearchEntry, endpoint: str) -> None:
+        self._entry = entry
+        self._endpoint = endpoint
+
+    def on_complete(self, status: int, seconds: float) -> None:
+        counts_by_endpoint = self._entry.non_participants
+        counts = counts_by_endpoint.get(self._endpoint)
+        if counts is None:
+            counts = counts_by_endpoint.setdefault(
+                self._endpoint if len(counts_by_endpoint) < _MAX_COUNTED_ENDPOINTS else OTHER, [0, 0]
+            )
+        counts[0] += 1
+        counts[1] += is_failure(status) or seconds > self._entry.late_seconds
+
+
+class _ParticipantWatcher(ExchangeObserver):
+    """Captures the start of the response to a request with a trial token, and records the trial's outcome."""
+
+    __slots__ = (
+        "_capture_limit",
+        "_chunked",
+        "_entry",
+        "_response_start",
+        "excluded_from_stats",
+        "number",
+        "started_at",
+    )
+
+    def __init__(self, entry: SearchEntry, number: int, now: float, apart: bool) -> None:
+        self._entry = entry
+        self.number = number
+        self.started_at = now
+        self.excluded_from_stats = apart  # type: ignore[misc]
+        self._response_start = b""
+        self._capture_limit = 0
+        self._chunked = False
+
+    def on_response_data(self, exchange: Exchange, data: bytes) -> None:
+        if self._response_start:
+            self._response_start += data[: self._capture_limit - len(self._response_start)]
+        elif exchange.status:  # An interim response has no status.
+            self._capture_limit = data.find(b"\r\n\r\n") + 4 + INSPECTED_BODY_BYTES
+            self._response_start = data[: self._capture_limit]
+            self._chunked = exchange.response is not None and exchange.response.chunked
+
+    def on_complete(self, status: int, seconds: float) -> None:
+        entry = self._entry
+        if entry.in_flight.pop(self.number, None) is None:  # The trial has already been reported as late.
+            return
+        result = ResponseClass.FAILED
+        if not is_failure(status):
+            result = classify_response(
+                self._response_start, status=status, chunked=self._chunked, error_texts=entry.error_texts
+            )
+        if seconds > entry.late_seconds and result is not ResponseClass.FAILED:
+            result = ResponseClass.LATE
+        form = response_fingerprint(self._response_start, status) if result is ResponseClass.LOOKS_WRONG else 0
+        entry.outcomes.append(TrialOutcome(self.number, result, seconds * 1000, form))
+
+
+class SearchEntry(TrafficFault):
+    """The component of the `explore` fault that runs on the entry proxy."""
+
+    def __init__(self, exploration: Exploration, codec: TrialHeaderCodec, seed: int) -> None:
+        super().__init__(ProxyParameters(), seed)
+        self._codec = codec
+        self._selector = ParticipantSelector(exploration.customers_share, seed)
+        self._until = 0.0  # The trial tokens expire at this time.
+        self._request_timeout = (
+            exploration.late_ms or 1000 * limits.TRIAL_GRACE_SECONDS
+        ) / 1000 + limits.TRIAL_GRACE_SECONDS
+        self.late_seconds = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
+        self.error_texts = [text.encode() for text in exploration.error_texts]
+        self.in_flight: dict[int, _ParticipantWatcher] = {}
+        """The unfinished participants, by trial number."""
+        self.outcomes: list[TrialOutcome] = []
+        self.non_participants: dict[str, list[int]] = {}
+        """For each endpoint, the numbers of finished and of failed or late requests that had no token."""
+
+    def exchange(self, assignment: Assignment | None, now: float, sent_at: float) -> TrialReport:
+        """Apply a new assignment, if any, and return the entry's part of the report. See `Explore.exchange`."""
+        unused: list[int] = []
+        if assignment is not None:
+            unused = self._selector.replace(assignment.endpoints)
+            self._until = sent_at + limits.TRIAL_LIFETIME
+        elif now >= self._until:
+            unused = self._selector.replace(())
+        for participant in [
+            participant
+            for participant in self.in_flight.values()
+            if now - participant.started_at > self._request_timeout
+        ]:
+            del self.in_flight[participant.number]
+            self.outcomes.append(
+                TrialOutcome(participant.number, ResponseClass.LATE, (now - participant.started_at) * 1000)
+            )
+        outcomes = self.outcomes
+        self.outcomes = []
+        oldest_open_trial = min(self.in_flight, default=MAX_INT64)
+        return TrialReport(
+            outcomes=tuple(outcomes),
+            unused=tuple(unused),
+            endpoints=self._take_non_participants(),
+            oldest_open_trial=oldest_open_trial,
+        )
+
+    def _take_non_participants(self) -> tuple[NonParticipantCounts, ...]:
+        """Return and reset the counts of the busiest endpoints, with all others summed up as `OTHER`."""
+        counts_by_endpoint = self.non_participants
+        self.non_participants = {}
+        remainder = [counts_by_endpoint.pop(OTHER)] if OTHER in counts_by_endpoint else []
+        busiest = sorted(counts_by_endpoint.items(), key=lambda item: -item[1][0])
+        remainder += [counts for _, counts in busiest[_MAX_REPORTED_ENDPOINTS:]]
+        reported = busiest[:_MAX_REPORTED_ENDPOINTS]
+        if remainder:
+            reported.append((OTHER, [sum(column) for column in zip(*remainder, strict=True)]))
+        return tuple(NonParticipantCounts(endpoint, *counts) for endpoint, counts in reported)
+
+    def admit(self, request: Exchange | Http2Stream, now: float) -> None:
+        """Remove foreign tokens from an incoming request, and attach a trial token if the request takes part."""
+        request.head = head = self._codec.remove_tokens(request.head)
+        if head.upgrade or not head.well_formed or _is_health_check(head):
+            return
+        endpoint = endpoint_of(head.method, path_of(head))
+        token = self._selector.select(endpoint if now < self._until else "")
+        if token is None:
+            request.observer = _NonParticipantWatcher(self, endpoint)
+            return
+        request.head = self._codec.add_token(head, self._codec.encode_token(token))
+        request.observer = self.in_flight[token.number] = _ParticipantWatcher(
+            self, token.number, now, bool(token.faults)
+        )
+        self.effect.touch("participants")
+
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
+        return _EntryToxic(self)
+
+
+def _is_health_check(head: RequestHead) -> bool:
+    if isinstance(head.fields, bytes):
+        return _SEARCH_HEALTH_CHECK(head.fields) is not None
+    return head.target.startswith(_GRPC_HEALTH) or any(
+        _SEARCH_HEALTH_CHECK(b"\n%s:%s" % field) for field in head.fields
+    )
+
+
+class _EntryToxic(Toxic):
+    __slots__ = ("_entry",)
+
+    acts_on_requests: ClassVar[bool] = True
+    acts_on_calls: ClassVar[bool] = True
+
+    def __init__(self, entry: SearchEntry) -> None:
+        super().__init__()
+        self._entry = entry
+
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
+        self._entry.admit(exchange, now)
+        return None
+
+    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
+        if fresh:
+            self._entry.admit(call, call.started_at)
+        return None

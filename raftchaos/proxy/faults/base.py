@@ -1,0 +1,403 @@
+"""The base classes for the common kinds of proxy faults.
+
+Each fault is a `TrafficFault`, which selects traffic, and creates a `Toxic`, which holds its state on one connection. A
+*position* is the number of a connection since the fault was injected. Random decisions are hashes of the seed and the
+position, so they are reproducible.
+
+A `ConnectionFault` affects whole connections, regardless of their protocol.
+
+An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
+
+A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
+
+A `StatementFault` is a `RefusingFault` for SQL, which classifies statements with regular expressions.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from abc import abstractmethod
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
+
+from raftchaos.model.parameters.proxied import ProxyParameters
+from raftchaos.model.parameters.statements import StatementFaultParameters
+from raftchaos.patterns import Glob
+from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
+from raftchaos.proxy.engine.hash_random import ByteCorruptor
+from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
+from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead
+from raftchaos.proxy.protocols.http1.sse import EventCountdown
+
+ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
+
+
+class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
+    """The state of a `ConnectionFault` on one connection."""
+
+    __slots__ = ("fault", "position")
+
+    def __init__(self, fault: ConnectionFaultT, position: int) -> None:
+        super().__init__()
+        self.fault = fault
+        self.position = position
+        """The number of the connection since the fault was injected."""
+
+
+class ConnectionFault(TrafficFault):
+    """A fault that decides once for each connection. `probability` is the share of connections that it affects."""
+
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        return self.affect_connection(position, client, now) if self.selects_connection(position, client) else None
+
+    @abstractmethod
+    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
+        """Return the toxic for a selected connection, or None if the connection needs none."""
+
+
+_REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
+PLAIN_TEXT: Final = "text/plain; charset=utf-8"
+_BODY_SPECIFIC_HEADERS: Final = (
+    b"Content-Encoding",
+    b"Content-MD5",
+    b"Digest",
+    b"Content-Digest",
+    b"ETag",
+    b"Content-Range",
+)
+"""The headers that describe a particular body, and become wrong when it is replaced."""
+HttpFaultT = TypeVar("HttpFaultT", bound="HttpFault")
+
+
+class HttpFault(TrafficFault):
+    """A fault that decides for each request. `probability` is the share of requests that it affects."""
+
+    def __init__(self, parameters: ProxyParameters, seed: int) -> None:
+        super().__init__(parameters, seed)
+        self.sends_name_header = getattr(parameters, "name_fault", False)
+
+    def add_name_header(self, head: MutableHead) -> None:
+        """Add the header that names this fault to a response, if the parameter `nameFault` is set."""
+        if self.sends_name_header:
+            head.add(FAULT_NAME_HEADER, self.type.encode())
+
+    def encode_response(
+        self, status: int, body: bytes, request: RequestHead, *header_lines: str, content_type: str = PLAIN_TEXT
+    ) -> bytes:
+        """Return a complete HTTP/1.1 response. It keeps the connection alive if the request asked for that.
+
+        Args:
+            header_lines: Additional headers, each as "Name: value".
+        """
+        name_header = [f"{FAULT_NAME_HEADER.decode()}: {self.type}"] if self.sends_name_header else []
+        head_lines = [
+            f"HTTP/1.1 {status} {reason_phrase(status)}",
+            f"Content-Type: {content_type}",
+            f"Content-Length: {len(body)}",
+            f"Connection: {'keep-alive' if request.keep_alive else 'close'}",
+            *header_lines,
+            *name_header,
+            "\r\n",
+        ]
+        encoded_head = "\r\n".join(head_lines).encode("ascii")
+        return encoded_head if request.method == "HEAD" else encoded_head + body
+
+
+def reason_phrase(status: int) -> str:
+    """Return the reason phrase of an HTTP status, such as "Not Found"."""
+    return _REASON_PHRASES.get(status, "Error")
+
+
+class HttpToxic(Toxic, Generic[HttpFaultT]):
+    """The state of an `HttpFault` on one connection."""
+
+    __slots__ = ("_position", "_request_number", "client", "fault")
+
+    acts_on_requests: ClassVar[bool] = True
+
+    def __init__(self, fault: HttpFaultT, position: int, client: ClientInfo) -> None:
+        super().__init__()
+        self.fault = fault
+        self.client = client
+        self._position = position
+        self._request_number = -1
+
+    def on_not_http(self, kind: str, count: int = 1) -> None:
+        self.fault.effect.add(kind, count)
+
+    @property
+    def request_position(self) -> tuple[int, int]:
+        """The position of the connection, and the number of the last request on it that `selects` has seen."""
+        return self._position, self._request_number
+
+    def selects(self, exchange: Exchange) -> bool:
+        """Return whether the fault affects this request. Call this exactly once for each request."""
+        self._request_number += 1
+        return self.fault.selects_request(self._position, self._request_number, self.client, exchange)
+
+
+class EditSpec(NamedTuple):
+    """The changes that a fault makes to an HTTP message."""
+
+    status: int | None = None
+    set_headers: Sequence[tuple[bytes, bytes]] = ()
+    """The headers to set, as names and values. They replace existing headers of the same name."""
+    remove_headers: Sequence[bytes] = ()
+    body: bytes | None = None
+    keep_bytes: int | None = None
+    """The number of body bytes to deliver, or None for all."""
+    keep_events: int | None = None
+    """The number of server-sent events to deliver before `keep_bytes` starts counting."""
+    close_mode: CloseMode | None = None
+    """The way to close the connection after truncating the body. If None, the message appears to be complete."""
+    corrupt_rate: float | None = None
+    """The share of body bytes to corrupt. The first byte is always corrupted."""
+
+
+class SpecifiedEdit(Edit):
+    """Applies an `EditSpec` to one message, and counts the message once it differs from the original."""
+
+    def __init__(self, toxic: HttpToxic[Any], spec: EditSpec, direction: int = DOWNSTREAM) -> None:
+        super().__init__()
+        self.reads_body = (spec.body, spec.keep_bytes, spec.corrupt_rate) != (None, None, None)
+        self._toxic = toxic
+        self._spec = spec
+        self._counter = "responses" if direction == DOWNSTREAM else "requests"
+        self._has_changed = False
+        # The start of a body that is being replaced: just enough to detect whether the new body differs.
+        self._original_prefix = b""
+        self._bytes_left = sys.maxsize if spec.keep_bytes is None else spec.keep_bytes
+        self._events = EventCountdown(spec.keep_events or 0)
+        self._corruptor = ByteCorruptor(spec.corrupt_rate or 0, "bitFlips", toxic.fault.seed, *toxic.request_position)
+        self._corruptor.corrupt_next_byte()
+
+    def edit_head(self, head: MutableHead) -> None:
+        spec = self._spec
+        if spec.status is not None:
+            start_line = f"HTTP/1.1 {spec.status} {reason_phrase(spec.status)}".encode("ascii")
+            status_code = slice(len("HTTP/1.1 "), len("HTTP/1.1 200"))
+            self._record_change(start_line[status_code] != head.start_line[status_code])
+            head.start_line = start_line
+        for name in spec.remove_headers:
+            self._record_change(head.remove(name))
+        for name, value in spec.set_headers:
+            self._record_change(head.values(name) != [value])
+            head.set(name, value)
+        if spec.body is not None:
+            for name in _BODY_SPECIFIC_HEADERS:
+                head.remove(name)
+            head.set_length(len(spec.body))
+        if spec.keep_bytes is not None and spec.close_mode is None and head.length is not None:
+            head.set_length(min(spec.keep_bytes, head.length))
+        if self._counter == "responses" and (self.reads_body or self._has_changed):
+            self._toxic.fault.add_name_header(head)
+        if not self.reads_body and not self._has_changed:
+            self._toxic.fault.count_passed()
+
+    def body_prefix(self) -> bytes:
+        return self._truncate_and_corrupt(self._spec.body or b"")
+
+    def edit_body(self, data: bytes) -> bytes:
+        replacement = self._spec.body
+        if replacement is None:
+            return self._truncate_and_corrupt(data)
+        self._original_prefix += data[: len(replacement) + 1 - len(self._original_prefix)]
+        self._record_change(not replacement.startswith(self._original_prefix))
+        return b""
+
+    def on_body_end(self) -> None:
+        self._record_change(self._original_prefix != (self._spec.body or b""))
+        if self.reads_body and not self._has_changed:
+            self._toxic.fault.count_passed()
+
+    def _truncate_and_corrupt(self, data: bytes) -> bytes:
+        """Return the part of a piece of the body to deliver, corrupted if the spec asks for that."""
+        spec = self._spec
+        is_reverted = self._toxic.is_reverted
+        event_bytes = self._events.consume(data)
+        if len(data) - event_bytes > self._bytes_left and not (is_reverted and spec.close_mode):
+            data = data[: event_bytes + self._bytes_left]
+            self.close_mode = spec.close_mode
+            self._record_change()
+        self._bytes_left -= len(data) - event_bytes
+        if spec.corrupt_rate is None or is_reverted or not data:
+            return data
+        self._record_change()
+        return self._corruptor.apply(data)[0]
+
+    def _record_change(self, differs: bool = True) -> None:
+        if differs and not self._has_changed:
+            self._has_changed = True
+            self._toxic.fault.effect.touch(self._counter)
+
+
+class HttpEditFault(HttpFault):
+    """A fault that edits either the responses or the requests that it selects."""
+
+    edit_spec: EditSpec
+    direction = DOWNSTREAM
+
+    def applies_to(self, response: ResponseHead) -> bool:
+        """Return whether the fault can edit this kind of response."""
+        return True
+
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        toxic_class = ResponseEditToxic if self.direction == DOWNSTREAM else HttpEditToxic
+        return toxic_class(self, position, client)
+
+
+class HttpEditToxic(HttpToxic[HttpEditFault]):
+    """Edits the selected HTTP messages of one connection."""
+
+    __slots__ = ()
+
+    def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
+        fault = self.fault
+        response = exchange.response
+        if direction != fault.direction:
+            return None
+        if response is not None and not (fault.match.matches_response(response.status) and fault.applies_to(response)):
+            fault.count_unmatched()
+            return None
+        if not self.selects(exchange):
+            return None
+        spec = fault.edit_spec
+        body = request_body(exchange.head) if response is None else response_body(response, exchange.head.method)
+        if body is None:
+            # A message without a body gets one only along with a new status, as when a 204 becomes an error.
+            gains_body = spec.status is not None and exchange.head.method != "HEAD"
+            new_body = (spec.body or b"") if gains_body else None
+            spec = spec._replace(body=new_body, keep_bytes=None, corrupt_rate=None)
+        return SpecifiedEdit(self, spec, direction)
+
+
+class ResponseEditToxic(HttpEditToxic):
+    """Edits only responses, so the engine need not buffer request heads for it."""
+
+    __slots__ = ()
+
+    acts_on_requests: ClassVar[bool] = False
+    acts_on_responses: ClassVar[bool] = True
+
+
+class RefusingToxic(Toxic):
+    """Refuses the selected requests of one connection."""
+
+    __slots__ = ("_fault", "_position", "_request_number", "protocol")
+
+    def __init__(self, fault: RefusingFault, position: int) -> None:
+        super().__init__()
+        self._fault = fault
+        self._position = position
+        self._request_number = -1
+        self.protocol = fault.protocol
+
+    def on_not_http(self, kind: str, count: int = 1) -> None:
+        if kind != f"skipped_{self.protocol}":
+            self._fault.effect.add(kind, count)
+
+    def refuse(self, request: Any) -> bytes | None:
+        fault = self._fault
+        if (reply := fault.error_reply(request)) is None:
+            return None
+        self._request_number += 1
+        if not fault.is_hit(self._position, self._request_number):
+            fault.count_passed()
+            return None
+        fault.effect.touch(fault.counter_name(request))
+        return reply
+
+    def amend(self, request: Any) -> Any:
+        # A server that refuses only a random share of the requests has no state that it could report.
+        return self._fault.amend(request) if self._fault.probability == 1 else None
+
+
+class RefusingFault(TrafficFault):
+    """A fault that imitates a failing server. `probability` is the share of requests that it refuses."""
+
+    protocol: ClassVar[str]
+    """The name by which the engine identifies the protocol, such as "redis"."""
+
+    @abstractmethod
+    def error_reply(self, request: Any) -> bytes | None:
+        """Return the error reply for a request, or None if a server in the imitated state would accept it."""
+
+    @abstractmethod
+    def counter_name(self, request: Any) -> str:
+        """Return the name of the effect counter under which a refusal of this request is counted."""
+
+    def amend(self, request: Any) -> Any:
+        """Return the data that makes a query about the server's state report the imitated state; see `Toxic.amend`."""
+        return None
+
+    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+        if self.sample is not None and not self.sample.contains(client.address, position):
+            self.effect.add("control")
+            return None
+        return RefusingToxic(self, position)
+
+
+_SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
+"""An SQL comment. An unterminated one takes the rest of the text, to avoid a slow new search at each `/*`."""
+_STRING_LITERAL: Final = re.compile(r"'[^']*+'?")
+_MAX_STATEMENT_SPLITS: Final = 16  # A query text is split into statements at no more than this many semicolons.
+_WRITE_STATEMENT: Final = re.compile(
+    r"(?:with\b.*?\b)?"
+    r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^()]*\))? from\b)|load"
+    r"|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"
+    r"|select\b.*\b(for (?:no key )?(?:update|(?:key )?share))\b"
+)
+"""A statement that writes (group 1 is its command), or a SELECT that locks rows (group 2 is its locking clause)."""
+_CONTROL_STATEMENT: Final = re.compile(
+    r"(abort|begin|close|commit|deallocate|discard|end|listen|release|reset|rollback|savepoint|set|show|start|unlisten)\b"
+)
+"""A statement that controls the session or a transaction.
+
+Connection pools send these to clean up connections, so they are never refused, except for a COMMIT that a matcher
+names.
+"""
+
+
+class StatementFault(RefusingFault):
+    """A fault that refuses SQL statements: those that its matcher names, or by default those that write."""
+
+    def __init__(self, parameters: StatementFaultParameters, seed: int) -> None:
+        super().__init__(parameters, seed)
+        queries = parameters.match and parameters.match.query
+        patterns = [" ".join(query.lower().split()) for query in queries or ()]
+        self._query_globs = [Glob(pattern) for pattern in patterns]
+        self._refuses_commits = any(pattern.startswith("commit") for pattern in patterns)
+        self.has_query_matcher = bool(patterns)
+        """Whether a matcher selects the statements. If so, the server as a whole still reports its true state."""
+
+    def command_to_refuse(self, statement: str, *, include_reads: bool = False) -> str | None:
+        """Return the SQL command, such as "UPDATE", if the statement should be refused, and otherwise None.
+
+        Args:
+            include_reads: Whether to also refuse statements that only read.
+        """
+        text = " ".join(_SQL_COMMENT.sub(" ", statement).lower().split())
+        parts = [part.strip() for part in _STRING_LITERAL.sub("''", text).split(";", _MAX_STATEMENT_SPLITS)]
+        if self._refuses_commits and parts[0] == "commit":
+            return "COMMIT"
+        parts = [part for part in parts if part and not _CONTROL_STATEMENT.match(part)]
+        if not parts:
+            return None
+        write = next(filter(None, map(_WRITE_STATEMENT.match, parts)), None)
+        if self._query_globs:
+            is_selected = any(glob.matches(text) for glob in self._query_globs)
+        else:
+            is_selected = write is not None or include_reads
+        if not is_selected:
+            self.count_unmatched()
+            return None
+        if write is None:
+            return parts[0].split()[0].upper()
+        return (write[1] or f"select {write[2]}").upper()
+
+    def counter_name(self, request: Any) -> str:
+        return "statements"

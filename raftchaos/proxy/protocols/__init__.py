@@ -1,0 +1,20 @@
+"""Parsers and filters for the application protocols that the proxy understands.
+
+A *protocol filter* (Envoy's term) parses both directions of one connection, so that toxics can act on messages rather
+than on bytes. Filters do no I/O: they receive data and the current time, and append commands to a list.
+
+A connection is parsed from its first byte, even without a fault, because a fault may start at any time and must then
+know where the next message begins. Every connection starts as HTTP/1.1. Another filter takes over after an upgrade, or
+if the first bytes identify another protocol. A connection that no filter can parse is *opaque*: its bytes are relayed
+unchanged, and faults that need messages count it as skipped.
+
+Parsers do not wait for complete messages. They yield *fragments*, consecutive bytes of one message, and buffer only
+what they need in order to continue, such as an incomplete header.
+
+- `base` defines `ProtocolFilter`, and `detect` selects the filter for a new connection.
+- `request_response` is the common base of the filters for databases and brokers.
+- `opaque` measures latency and errors on connections that are not parsed.
+- `address_rewrite` is the base for replacing the addresses that the servers of a cluster announce.
+- `sql_names` derives the names under which SQL statements appear in statistics.
+- `http1`, `http2`, `websocket`, `redis`, `postgres`, `mysql` and `kafka` each implement one protocol.
+"""

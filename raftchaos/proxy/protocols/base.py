@@ -1,0 +1,74 @@
+"""The base class of protocol filters, which parse a protocol other than HTTP/1.1 so that toxics can act on it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftchaos.proxy.engine.commands import CloseMode, Command
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.toxic import Toxic
+
+
+class ProtocolFilter:
+    """The parser and state of both directions of one connection. All hooks do nothing by default.
+
+    The engine passes data to `observe` while no toxic is active, and to `on_data` otherwise. Methods with an `out`
+    parameter append commands for the runtime to that list.
+    """
+
+    __slots__ = ()
+
+    unparsable = False
+    """Whether parsing has failed. The rest of the connection is then relayed as opaque bytes."""
+    must_reset = False
+    """Whether parsing has failed after a fault changed the stream, so that opaque relaying would corrupt it."""
+    close_mode: CloseMode | None = None
+    """If set, the connection is closed in this way after the data that was already sent."""
+    delayed_count = 0
+    """The number of frames that are being delayed."""
+
+    def observe(self, direction: int, data: bytes, now: float) -> None:
+        """Parse data that the caller relays unchanged."""
+
+    def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+        """Parse data, let the toxics act on it, and send the result."""
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        """Replace the set of active toxics."""
+
+    def skippable_bytes(self, direction: int) -> int:
+        """Return how many bytes in this direction may bypass the filter while no toxic is active."""
+        return 0
+
+    def on_skipped(self, direction: int, count: int) -> None:
+        """Record that `count` bytes have bypassed the filter."""
+
+    def waiting_since(self, *, client_closed: bool) -> float:
+        """Return the time since which the oldest complete request has been waiting, or `NEVER` if none is.
+
+        Args:
+            client_closed: Whether the client has closed its direction. Incomplete requests then count as well.
+        """
+        return NEVER
+
+    def on_close(self) -> None:
+        """Finish the bookkeeping of a connection that has closed."""
+
+    @property
+    def has_pending_work(self) -> bool:
+        """Whether data must go through `on_data` even without toxics, to finish what a fault began."""
+        return False
+
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        """Send the buffered bytes of an incomplete message, for example because the direction is closing."""
+
+    def send_due(self, now: float, out: list[Command]) -> None:
+        """Send the delayed data that is due."""
+
+    def next_deadline(self) -> float:
+        """Return the time at which the next delayed data is due, or `NEVER`."""
+        return NEVER
+
+    def is_full(self, direction: int) -> bool:
+        """Return whether so much data is queued in this direction that reading should pause."""
+        return False

@@ -1,0 +1,75 @@
+"""Protocol detection: identify a connection that does not speak HTTP/1.1 by its first bytes.
+
+If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is relayed
+as opaque bytes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.protocols.http2.codec import PREFACE, may_be_server_preface
+from raftchaos.proxy.protocols.http2.filter import Http2Filter
+from raftchaos.proxy.protocols.kafka.filter import KafkaFilter
+from raftchaos.proxy.protocols.mysql.filter import MySqlFilter
+from raftchaos.proxy.protocols.postgres.filter import PostgresFilter
+from raftchaos.proxy.protocols.redis.filter import RedisFilter
+from raftchaos.proxy.stats.counters import ProxyCounters
+
+SKIPPED_TLS: Final = "skipped_tls"
+SKIPPED_NOT_HTTP: Final = "skipped_not_http"
+
+_TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TLS version.
+_HTTP2_PREFACE_PREFIX = b"PRI * HTTP/2"
+_REDIS_COMMAND = re.compile(rb"\*\d{0,7}(\r\n\$|\r?\n?\Z)")
+"""The start of a RESP array of bulk strings, which is how clients send commands."""
+_POSTGRESQL_STARTUP = re.compile(rb"\x00\x00[\x00-\x27].(\x00\x03\x00[\x00-\x02]|\x04\xd2\x16[\x2f\x30])", re.DOTALL)
+"""A StartupMessage of protocol 3.0 to 3.2, an SSLRequest or a GSSENCRequest."""
+_KAFKA_REQUEST = re.compile(rb"\0...\0(\x12\0[\0-\x0f]|[\0-\x5f]\0[\0-\x1f]\0...\0[^\0][ -~])", re.DOTALL)
+"""An ApiVersions request, which nearly all clients send first, or another request header with a client ID."""
+_MYSQL_HANDSHAKE = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL)
+"""The server's initial handshake packet: protocol version 10, followed by the server's version string."""
+
+_SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline], ProtocolFilter]], ...]] = (
+    ("skipped_redis", UPSTREAM, _REDIS_COMMAND, RedisFilter),
+    ("skipped_kafka", UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
+    ("skipped_postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
+    ("skipped_mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
+)
+"""For each database or broker: its counter, the direction of its first message, that message, and its filter."""
+
+
+def detect_protocol(
+    direction: int, data: bytes, client_prefix: bytes, pipes: Pipeline, stats: ProxyCounters
+) -> tuple[str, ProtocolFilter | None]:
+    """Identify the protocol of a new connection, and create its filter.
+
+    Args:
+        data: The first bytes that are not HTTP/1.1.
+        client_prefix: The bytes that the client sent before `data`.
+
+    Returns:
+        The name of the counter under which HTTP faults report the connection, and the protocol's filter. The filter is
+        None if the connection is opaque.
+    """
+    if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
+        stats.tls += 1
+        return SKIPPED_TLS, None
+    if direction == UPSTREAM:
+        is_http2 = data.startswith(_HTTP2_PREFACE_PREFIX)
+    else:
+        # The server's SETTINGS frame may arrive before the client's preface is complete.
+        is_http2 = may_be_server_preface(data) and PREFACE.startswith(client_prefix)
+    if is_http2:
+        stats.current_second.record_upgrade("http2")
+        return "skipped_http2", Http2Filter(pipes, stats)
+    if direction == UPSTREAM or not client_prefix:
+        for counter, first_direction, signature, make_filter in _SIGNATURES:
+            if first_direction == direction and signature.match(data):
+                return counter, make_filter(pipes)
+    return SKIPPED_NOT_HTTP, None

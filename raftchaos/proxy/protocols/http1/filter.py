@@ -1,0 +1,449 @@
+"""The HTTP/1.1 filter, which lets toxics reply to requests and edit messages in transit.
+
+A *local reply* (Envoy's term) is a response that a fault sends instead of the server. Local replies keep their place
+among pipelined responses (RFC 9112, 9.3.2). An incomplete head is held back only while a toxic needs to see it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment
+from raftchaos.proxy.protocols.http1.parser import (
+    REQUEST_LINES,
+    CloseDelimitedBody,
+    FixedLengthBody,
+    certainly_begins_request,
+    request_body,
+    response_body,
+)
+from raftchaos.proxy.protocols.http1.rewrite import MessageEditor
+from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
+from raftchaos.proxy.protocols.websocket.filter import is_websocket_upgrade
+from raftchaos.proxy.stats.counters import ProxyCounters
+
+_CONTINUE_RESPONSE = b"HTTP/1.1 100 Continue\r\n\r\n"
+_STATUS_CODE = slice(9, 12)
+"""The position of the status code in a response, after "HTTP/1.1 "."""
+
+
+class Http1Filter(Http1Tracker):
+    """Extends the passive tracker by applying toxics to the requests and responses of one connection."""
+
+    __slots__ = (
+        "_client_close_pending",
+        "_has_byte_toxic",
+        "_response_toxics",
+        "close_mode",
+        "closing",
+        "pending_server_close",
+        "request_toxics",
+    )
+
+    def __init__(self, stats: ProxyCounters, pipes: Pipeline, changed: Callable[[], None]) -> None:
+        super().__init__(stats, pipes, changed)
+        self._response_toxics: list[Toxic] = []
+        self._has_byte_toxic = False  # Such a toxic affects all data on the connection.
+        self._client_close_pending = False  # Whether the client closed its direction while requests were still paused.
+        self.request_toxics: list[Toxic] = []
+        """The active toxics that act on requests."""
+        self.closing = False
+        """Whether the final local reply has been sent. Further data from the client is discarded."""
+        self.pending_server_close: CloseMode | None = None
+        """How the server closed the connection, if that close is deferred until the local replies have been sent."""
+        self.close_mode: CloseMode | None = None
+        """If set, the connection must be closed in this way, because of an edit or of data that cannot be parsed."""
+
+    # ---- Toxics
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        """Replace the active toxics, and release the data and local replies that removed toxics were delaying."""
+        self.request_toxics = [toxic for toxic in toxics if toxic.acts_on_requests]
+        self._response_toxics = [toxic for toxic in toxics if toxic.acts_on_responses]
+        self._all_toxics = toxics
+        self._has_byte_toxic = any(toxic.acts_on_bytes_only for toxic in toxics)
+        if self._filter is not None:
+            self._filter.set_toxics(toxics, now, out)
+            self.pending_replies = self._filter.delayed_count
+            self.close_mode = self._filter.close_mode or self.close_mode
+            return
+        for exchange in self._exchanges:
+            if isinstance(exchange.replying_toxic, Toxic) and exchange.replying_toxic.is_reverted:
+                exchange.local_reply_at = 0.0
+        self.send_due(now, out)
+        self._flush_unneeded_partials(now, out)
+
+    def _flush_unneeded_partials(self, now: float, out: list[Command]) -> None:
+        """Relay the incomplete heads that no toxic needs to see."""
+        requests = self._requests
+        if requests.awaits_upgrade:
+            # The server may need this data before it responds. Only WebSocket frames are held for a toxic.
+            upgrade = requests.current
+            must_hold = (
+                any(toxic.acts_on_frames for toxic in self._all_toxics)
+                and upgrade is not None
+                and is_websocket_upgrade(upgrade)
+            )
+        else:
+            must_hold = requests.paused or (bool(self.request_toxics) and certainly_begins_request(requests.buffer))
+        if not must_hold:
+            self._flush_partial(UPSTREAM, now, out)
+        if not self._response_toxics:
+            self._flush_partial(DOWNSTREAM, now, out)
+
+    def _flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        """Relay the bytes of an incomplete head that have not been relayed yet."""
+        if self._filter is not None:
+            self._filter.flush_partial(direction, now, out)
+            return
+        buffer = self._requests.buffer
+        exchange = None
+        if direction == DOWNSTREAM:
+            buffer = self._responses.buffer
+            exchange = self._exchanges[0] if self._exchanges else None
+        already_sent = self._flushed_bytes[direction]
+        self._flushed_bytes[direction] = len(buffer)
+        self._pipes.emit(direction, exchange, buffer[already_sent:], now, out)
+
+    # ---- Data from the client
+
+    def on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        """Parse data from the client, apply the toxics, and forward the result."""
+        if self.closing:
+            return
+        if self.non_http_counter:
+            self._on_non_http_data(UPSTREAM, data, now, out)
+            return
+        exchange = self._requests.read_single(data, allow_body=not self.request_toxics)
+        if exchange is not None and self.request_toxics:
+            self._on_request_fragment(MessageFragment(HEAD, exchange, data, True), now, out)
+            return
+        if exchange is not None:
+            self._start_exchange(exchange, now)
+            self._pipes.emit(UPSTREAM, exchange, data, now, out)
+            return
+        for fragment in self._requests.feed(data):
+            self._on_request_fragment(fragment, now, out)
+            if self.close_mode is not None or self.closing:
+                return
+        self._flush_unneeded_partials(now, out)
+
+    def on_client_close(self, now: float, out: list[Command]) -> bool:
+        """Handle the end of the client's stream, and return whether it can be passed on now.
+
+        If requests are paused behind a delayed local reply, the filter ends the direction itself once it has processed
+        them.
+        """
+        if self.pending_replies and self._requests.paused:
+            self._client_close_pending = True
+            return False
+        self._flush_partial(UPSTREAM, now, out)
+        return True
+
+    def _on_request_fragment(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
+        exchange = fragment.exchange
+        data = fragment.data
+        already_sent = min(self._flushed_bytes[UPSTREAM], len(data))
+        self._flushed_bytes[UPSTREAM] -= already_sent
+        if fragment.kind == RAW:
+            self._leave_http(UPSTREAM, data, already_sent, now, out)
+            return
+        if fragment.kind == HEAD and exchange is not None:
+            self._start_exchange(exchange, now)
+            if not already_sent:  # A request cannot be intercepted once the server has received part of it.
+                original_head = exchange.head
+                self._intercept(exchange, now)
+                if exchange.head is not original_head and isinstance(exchange.head.fields, bytes):
+                    data = exchange.head.fields
+                if exchange.local_reply is None:
+                    data = self._edit_head(UPSTREAM, exchange, data, now)
+        elif (
+            exchange is not None and exchange.editors is not None and (editor := exchange.editors[UPSTREAM]) is not None
+        ):
+            data = editor.feed(data, fragment.end)
+        if self.close_mode is not None:
+            return
+        if exchange is None or exchange.local_reply is None:
+            self._pipes.emit(UPSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
+        else:
+            self.send_due(now, out)
+
+    def _intercept(self, exchange: Exchange, now: float) -> None:
+        """Offer the request to the toxics until one of them provides a local reply."""
+        for toxic in self.request_toxics:
+            reply = toxic.on_request(exchange, now)
+            if reply is not None:
+                exchange.local_reply, exchange.local_reply_at = reply
+                exchange.replying_toxic = toxic
+                exchange.touched = True
+                self.pending_replies += 1
+                self._requests.paused = exchange.request_complete and exchange.local_reply_at > 0
+                return
+
+    def _edit_head(self, direction: int, exchange: Exchange, head: bytes, now: float) -> bytes:
+        """Collect the toxics' edits for a message, and return the bytes to send in place of its head."""
+        toxics = self.request_toxics if direction == UPSTREAM else self._response_toxics
+        edits = {toxic: edit for toxic in toxics if (edit := toxic.edit(direction, exchange, now)) is not None}
+        if not edits:
+            return head
+        parsed_head = exchange.head if direction == UPSTREAM else (exchange.response or exchange.head)
+        if not parsed_head.well_formed:
+            for toxic in edits:
+                toxic.on_not_http("unchanged")
+            return head
+        if direction == UPSTREAM:
+            body = request_body(exchange.head)
+        else:
+            assert exchange.response is not None
+            body = response_body(exchange.response, exchange.head.method)
+            if body is None and exchange.head.method != "HEAD":
+                body = FixedLengthBody(0)  # The server sent no body, but a fault may add one.
+        editor = MessageEditor(list(edits.values()), body)
+        exchange.touched = True
+        if exchange.editors is None:
+            exchange.editors = [None, None]
+        exchange.editors[direction] = editor
+        data = editor.start(head)
+        if direction == DOWNSTREAM and data[_STATUS_CODE].isdigit():
+            exchange.status = int(data[_STATUS_CODE])
+        self.close_mode = editor.close_mode
+        return data
+
+    # ---- Local replies
+
+    def send_due(self, now: float, out: list[Command]) -> None:
+        """Send the local replies that are due. Each waits for its whole request and for all earlier responses."""
+        if self._filter is not None:
+            self._filter.send_due(now, out)
+            self.pending_replies = self._filter.delayed_count
+        exchanges = self._exchanges
+        pipes = self._pipes
+        while exchanges and exchanges[0].local_reply is not None and not self.closing:
+            exchange = exchanges[0]
+            if pipes.input_ended[DOWNSTREAM]:
+                return
+            if not exchange.request_complete:
+                if exchange.head.expect_continue and not exchange.continue_sent:
+                    exchange.continue_sent = True
+                    pipes.emit(DOWNSTREAM, exchange, _CONTINUE_RESPONSE, now, out)
+                return
+            if exchange.local_reply_at > now:
+                return
+            exchanges.popleft()
+            self.pending_replies -= 1
+            reply = exchange.local_reply or b""
+            pipes.emit(DOWNSTREAM, exchange, reply, now, out)
+            exchange.status = int(reply[_STATUS_CODE] or 0)
+            self.delivering.append(exchange)
+            if not exchange.head.keep_alive:
+                pipes.input_ended[DOWNSTREAM] = True
+                self.closing = True
+        if self.pending_server_close is not None and not self._has_reply_pending():
+            self.close_mode = self.pending_server_close
+        elif self._requests.paused and not exchanges:
+            self._resume_requests(now, out)
+
+    def _has_reply_pending(self) -> bool:
+        """Return whether the client's next data is a local reply or a frame that a fault has delayed."""
+        if self._filter is not None:
+            return self.pending_replies > 0
+        return bool(self._exchanges) and self._exchanges[0].local_reply is not None and not self.closing
+
+    def next_deadline(self) -> float:
+        """Return the time at which the next delayed reply or frame is due, or `NEVER`."""
+        if self._filter is not None:
+            return self._filter.next_deadline()
+        exchanges = self._exchanges
+        if not self._has_reply_pending() or not exchanges[0].request_complete or self._pipes.input_ended[DOWNSTREAM]:
+            return NEVER
+        return exchanges[0].local_reply_at
+
+    def on_server_close(self, close_mode: CloseMode, now: float, out: list[Command]) -> bool:
+        """Handle the server's close, and return whether it is deferred until the pending replies have been sent."""
+        self._server_closed_at = now
+        self._flush_partial(DOWNSTREAM, now, out)
+        if self._has_reply_pending():
+            self.pending_server_close = close_mode
+            return True
+        if close_mode is CloseMode.CLOSE and self._exchanges and isinstance(self._responses.body, CloseDelimitedBody):
+            self.delivering.append(self._exchanges.popleft())
+        return False
+
+    # ---- Data from the server
+
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        """Parse data from the server, apply the toxics, and forward the result."""
+        if self.non_http_counter:
+            self._on_non_http_data(DOWNSTREAM, data, now, out)
+            return
+        exchanges = self._exchanges
+        if (
+            exchanges
+            and not self._response_toxics
+            and exchanges[0].local_reply is None
+            and exchanges[0].editors is None
+        ):
+            exchange = exchanges[0]
+            if self._responses.read_single(data):
+                if exchange.observer is not None:
+                    exchange.observer.on_response_data(exchange, data)
+                self._pipes.emit(DOWNSTREAM, exchange, data, now, out)
+                if self._responses.body is None:
+                    self._finish_response(now, out)
+                return
+        for fragment in self._responses.feed(data):
+            self._on_response_fragment(fragment, now, out)
+            if self.close_mode is not None:
+                return
+        self._flush_unneeded_partials(now, out)
+
+    def _on_response_fragment(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
+        exchange = fragment.exchange
+        data = fragment.data
+        if self.non_http_counter:
+            self._on_non_http_data(DOWNSTREAM, data, now, out)
+            return
+        already_sent = min(self._flushed_bytes[DOWNSTREAM], len(data))
+        self._flushed_bytes[DOWNSTREAM] -= already_sent
+        if fragment.kind == RAW:
+            self._leave_http(DOWNSTREAM, data, already_sent, now, out)
+            return
+        if exchange is not None:
+            editor = None if exchange.editors is None else exchange.editors[DOWNSTREAM]
+            if fragment.kind == HEAD and not already_sent and self._response_toxics:
+                data = self._edit_head(DOWNSTREAM, exchange, data, now)
+            elif editor is not None:
+                data = editor.feed(data, fragment.end)
+                self.close_mode = editor.close_mode
+            if exchange.observer is not None:
+                exchange.observer.on_response_data(exchange, data)
+        self._pipes.emit(DOWNSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
+        if self.close_mode is not None:
+            return
+        if fragment.end:
+            self.delivering.append(self._exchanges.popleft())
+        if self._responses.switched:
+            self._upgrade(fragment, now, out)
+        elif fragment.end:
+            self._finish_response(now, out, dequeued=True)
+
+    def _finish_response(self, now: float, out: list[Command], *, dequeued: bool = False) -> None:
+        if not dequeued:
+            self.delivering.append(self._exchanges.popleft())
+        if self.pending_replies:
+            self.send_due(now, out)
+        if self._requests.paused:
+            self._resume_requests(now, out)
+
+    def _resume_requests(self, now: float, out: list[Command]) -> None:
+        """Resume parsing the requests that were paused behind a declined upgrade or a delayed local reply."""
+        if self._exchanges or self.closing:
+            return
+        self._requests.paused = False
+        self.on_client_data(b"", now, out)
+        if self._client_close_pending and not self._requests.paused:
+            self._flush_partial(UPSTREAM, now, out)
+            self._pipes.input_ended[UPSTREAM] = True
+
+    # ---- Other protocols
+
+    def _on_non_http_data(
+        self, direction: int, data: bytes, now: float, out: list[Command], already_sent: int = 0
+    ) -> None:
+        """Forward data of another protocol. Its first `already_sent` bytes were relayed earlier and are only parsed."""
+        if direction == UPSTREAM and self.unparsed_counter:
+            self._count_unparsed_requests(data)
+        self._observe_non_http(direction, data[:already_sent], now)
+        protocol_filter = self._filter
+        if protocol_filter is None:
+            if direction == UPSTREAM and self._pipes.opaque_tracker is not None:
+                self._pipes.opaque_tracker.on_client_data(data[already_sent:], now)
+            self._pipes.emit(direction, None, data[already_sent:], now, out)
+            return
+        protocol_filter.on_data(direction, data[already_sent:], now, out)
+        self.pending_replies = protocol_filter.delayed_count
+        self.close_mode = protocol_filter.close_mode or self.close_mode
+        if protocol_filter.unparsable:
+            if protocol_filter.must_reset:
+                self.close_mode = CloseMode.RESET
+            self._drop_failed_filter()
+            for toxic in self._all_toxics:
+                if toxic.acts_on_calls:
+                    toxic.on_not_http("skipped_not_http")
+
+    def _upgrade(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
+        """Switch protocols, and forward the data that the client has already sent in the new one."""
+        already_sent = self._flushed_bytes[UPSTREAM]
+        client_data = self._switch_protocols(fragment)
+        self._pass_toxics_to_filter(now, out)
+        self._on_non_http_data(UPSTREAM, client_data, now, out, already_sent)
+
+    def _pass_toxics_to_filter(self, now: float, out: list[Command]) -> None:
+        if self._filter is not None:
+            self._filter.set_toxics(self._all_toxics, now, out)
+
+    def _leave_http(self, direction: int, data: bytes, already_sent: int, now: float, out: list[Command]) -> None:
+        """Stop parsing HTTP/1.1 while toxics are active, because `data` is not HTTP/1.1."""
+        editors = [editor for exchange in self._exchanges for editor in exchange.editors or () if editor is not None]
+        if self.pending_replies or any(editor.is_mid_body for editor in editors):
+            # A fault has taken over a message that can no longer be completed in order.
+            self.close_mode = CloseMode.RESET
+            return
+        self._flush_partial(UPSTREAM, now, out)
+        self._flush_partial(DOWNSTREAM, now, out)
+        client_data = self._stop_parsing_http(direction, data)
+        if not self.unparsed_counter:
+            for toxic in self._all_toxics:
+                toxic.on_not_http(self.non_http_counter)
+        self._pass_toxics_to_filter(now, out)
+        if direction == DOWNSTREAM:
+            self._observe_non_http(UPSTREAM, client_data, now)
+        self._on_non_http_data(direction, data, now, out, already_sent)
+
+    def _count_unparsed_requests(self, data: bytes) -> None:
+        if not self._all_toxics:
+            return
+        count = len(REQUEST_LINES.findall(data))
+        if count:
+            for toxic in self._all_toxics:
+                toxic.on_not_http(self.unparsed_counter, count)
+
+    def record_delivered(self, now: float) -> None:
+        """Record the exchanges whose responses have been sent to the client completely."""
+        oldest_queued = self._pipes.oldest_queued_exchange(DOWNSTREAM)
+        while self.delivering and (oldest_queued is None or oldest_queued.number > self.delivering[0].number):
+            exchange = self.delivering.popleft()
+            self._record_outcome(exchange, exchange.status, now - exchange.started_at)
+            self._count_touched(exchange)
+
+    def _count_touched(self, exchange: Exchange) -> None:
+        """Count the request as touched if a fault acted on it, or on all bytes of the connection."""
+        if exchange.touched or self._has_byte_toxic:
+            self._stats.current_second.record_touched(exchange.head)
+
+    def on_close(self) -> None:
+        """Record the unfinished exchanges of a closed connection, and release its references."""
+        for exchange in (*self.delivering, *self._exchanges):
+            self._record_incomplete(exchange)
+            self._count_touched(exchange)
+        self.delivering.clear()
+        if self._pipes.opaque_tracker is not None:
+            self._pipes.opaque_tracker.abandon_request()
+        self._notify_engine = _do_nothing
+        if self._filter is not None:
+            self._filter.on_close()
+            self._filter = None
+        self._exchanges.clear()
+        self.pending_replies = 0
+        self.request_toxics = []
+        self._response_toxics = []
+        self._all_toxics = ()
+        self._has_byte_toxic = False
+
+
+def _do_nothing() -> None:
+    pass

@@ -1,0 +1,417 @@
+"""HTTP/1.1 message framing: split both streams into messages, and pair responses with requests (RFC 9112).
+
+The readers yield *fragments*. Every input byte appears in exactly one fragment, in order, except that an incomplete
+head stays in the reader's `buffer`. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW`
+fragments.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import ClassVar, Final, NamedTuple
+
+from raftchaos import limits
+from raftchaos.proxy.protocols.http1.parser import (
+    HEAD_END,
+    AmbiguousLengthError,
+    AmbiguousLineEndingError,
+    Body,
+    HeadTooLongError,
+    HttpParseError,
+    RequestHead,
+    ResponseHead,
+    match_complete_response,
+    may_begin_request,
+    parse_request,
+    parse_response,
+    parse_simple_request,
+    request_body,
+    response_body,
+    skip_proxy_protocol_header,
+)
+from raftchaos.proxy.protocols.http1.rewrite import MessageEditor
+
+HEAD: Final = "head"
+BODY: Final = "body"
+RAW: Final = "raw"
+_VERSION_PREFIX: Final = b"HTTP/1."
+UNFOLLOWED_OTHER: Final = "unfollowed_other"
+"""The name of the counter for requests that are not parsed because they follow data that is not HTTP."""
+_LAST_CHUNK: Final = b"0\r\n\r\n"
+
+
+class ExchangeObserver:
+    """Receives the outcome of one request. All hooks do nothing by default."""
+
+    __slots__ = ()
+
+    excluded_from_stats: ClassVar[bool] = False
+    """Whether the request is left out of the proxy's traffic statistics."""
+
+    def on_response_data(self, exchange: Exchange, data: bytes) -> None:
+        """Receive HTTP/1.1 response bytes. The first call for the final response includes its entire head."""
+
+    def on_complete(self, status: int, seconds: float) -> None:
+        """Receive the status and duration. Status 0 means that the client got no full response, or gave up."""
+
+
+class Exchange:
+    """A request, its response, and the state that faults keep about them."""
+
+    __slots__ = (
+        "continue_sent",
+        "editors",
+        "head",
+        "local_reply",
+        "local_reply_at",
+        "number",
+        "observer",
+        "replying_toxic",
+        "request_complete",
+        "response",
+        "sampled",
+        "started_at",
+        "status",
+        "touched",
+        "trial_toxic",
+    )
+
+    def __init__(self, number: int, head: RequestHead) -> None:
+        self.started_at: float
+        """The time at which the request's head was complete."""
+        self.sampled: bool | None
+        """Whether a fault's sample includes the request, or None if no sampling fault saw it. Set with `started_at`."""
+        self.number = number
+        """The position of the request on its connection, starting at 0."""
+        self.head = head
+        self.request_complete = False
+        """Whether the entire request has been read."""
+        self.local_reply: bytes | None = None
+        """The response that a fault sends instead of the server, which then never sees the request."""
+        self.local_reply_at = 0.0
+        """The earliest time at which to send the local reply, or 0 for immediately."""
+        self.replying_toxic: object = None
+        """The toxic that produced the local reply."""
+        self.continue_sent = False
+        """Whether the proxy has sent `100 Continue` for a request that gets a local reply."""
+        self.response: ResponseHead | None = None
+        """The head of the final response, once it is complete."""
+        self.status = 0
+        """The status that the client receives, or 0 while it is unknown."""
+        self.touched = False
+        """Whether a fault replies to, changes or delays the exchange."""
+        self.editors: list[MessageEditor | None] | None = None
+        """For each direction, the editor that applies the faults' changes to the message."""
+        self.observer: ExchangeObserver | None = None
+        self.trial_toxic: object = None
+        """The toxic of the fault that the request's trial token selects for this proxy."""
+
+
+class MessageFragment(NamedTuple):
+    """Consecutive bytes of one message.
+
+    The first fragment of a request or of a final response has the kind `HEAD` and contains the entire head. All other
+    HTTP fragments have the kind `BODY`.
+    """
+
+    kind: str
+    exchange: Exchange | None
+    data: bytes
+    end: bool
+    """Whether this is the last fragment of its message."""
+
+
+class RequestReader:
+    """Splits a client's byte stream into requests."""
+
+    __slots__ = (
+        "_awaits_continue",
+        "_scanned_bytes",
+        "_unconfirmed",
+        "body",
+        "buffer",
+        "count",
+        "current",
+        "paused",
+        "unparsable",
+        "unparsable_counter",
+    )
+
+    def __init__(self) -> None:
+        # A request with bare LFs. Only its response proves that the server saw it end where the proxy did.
+        self._unconfirmed: Exchange | None = None
+        self._awaits_continue = False  # Whether the client waits for `100 Continue` before it sends the body.
+        self._scanned_bytes = 0  # The length of the prefix of `buffer` that is known not to contain the end of a head.
+        self.count = 0
+        self.buffer = b""
+        """An incomplete head or, while the reader is paused, all data after the current request."""
+        self.body: Body | None = None
+        self.current: Exchange | None = None
+        self.paused = False
+        """Whether parsing is suspended until the current request has its response.
+
+        This happens after an upgrade request, since its response determines the protocol of the following bytes, and
+        after a request whose local reply is delayed.
+        """
+        self.unparsable = False
+        """Whether the stream has turned out not to be HTTP."""
+        self.unparsable_counter = ""
+        """The name of the counter for the requests that are no longer parsed."""
+
+    @property
+    def awaits_upgrade(self) -> bool:
+        """Whether the reader is paused by an upgrade request, so that all following data is meant for the server."""
+        return self.paused and self.current is not None and self.current.local_reply is None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the next byte starts a request."""
+        return not (self.buffer or self.body is not None or self.paused or self.unparsable)
+
+    def read_single(self, data: bytes, *, allow_body: bool = True) -> Exchange | None:
+        """Return a new exchange if `data` is exactly one simple request. This shortcut handles most requests.
+
+        If the result is None, nothing was consumed and the caller must use `feed`.
+
+        Args:
+            allow_body: Whether to accept a request that has a body.
+        """
+        if self.buffer or self.body is not None or self.paused or self.unparsable or self._unconfirmed is not None:
+            return None
+        head = parse_simple_request(data)
+        if head is None or len(head.fields) + head.length != len(data) or (head.length and not allow_body):
+            return None
+        self.current = exchange = Exchange(self.count, head)
+        self.count += 1
+        exchange.request_complete = True
+        return exchange
+
+    def feed(self, data: bytes) -> Iterator[MessageFragment]:
+        """Yield the fragments of `data`, and keep any incomplete head in `buffer`."""
+        position = 0
+        if self.buffer and self.body is None:
+            data = self.buffer + data
+            self.buffer = b""
+        while position < len(data):
+            if self.paused:
+                self.buffer += data[position:]
+                return
+            if self.unparsable:
+                yield MessageFragment(RAW, None, data[position:], False)
+                return
+            try:
+                fragment, position = (
+                    self._read_body(data, position) if self.body is not None else self._read_head(data, position)
+                )
+            except HttpParseError as error:
+                self.unparsable = True
+                self.unparsable_counter = error.counter or (UNFOLLOWED_OTHER if self.count else "")
+                continue
+            if fragment is None:
+                self.buffer = data[position:]
+                # The last three bytes may be the start of the empty line that ends the head.
+                self._scanned_bytes = max(0, len(self.buffer) - 3)
+                return
+            yield fragment
+
+    def _read_body(self, data: bytes, position: int) -> tuple[MessageFragment, int]:
+        assert self.body is not None
+        assert self.current is not None
+        if self._awaits_continue:
+            self._awaits_continue = False
+            if self.current.status and self.current.local_reply is None:
+                raise AmbiguousLengthError(
+                    "a request was refused before its body: what follows may be that, or the next one"
+                )
+        end = self.body.consume(data, position)
+        done = self.body.done
+        if done:
+            self._finish(self.current)
+        return MessageFragment(
+            BODY, self.current, data if end - position == len(data) else data[position:end], done
+        ), end
+
+    def _read_head(self, data: bytes, position: int) -> tuple[MessageFragment | None, int]:
+        start = position
+        while position < len(data) and data[position] in b"\r\n":
+            position += 1
+        if position > start:  # Empty lines between requests belong to neither request.
+            return MessageFragment(BODY, self.current, data[start:position], False), position
+        # A PROXY protocol header can only precede the first request.
+        if (
+            not self.count
+            and data[position] in b"P\0"
+            and (end := skip_proxy_protocol_header(data, position)) > position
+        ):
+            self._scanned_bytes = 0
+            return (
+                (None, position) if end > len(data) else (MessageFragment(BODY, None, data[position:end], False), end)
+            )
+        head_end = HEAD_END.search(data, position + self._scanned_bytes)
+        self._scanned_bytes = 0
+        if head_end is None:
+            if not may_begin_request(data[position:]):
+                raise HttpParseError("no request")
+            if len(data) - position > limits.PROXY_BUFFER_BYTES:
+                raise HeadTooLongError("no end of a head")
+            return None, position
+        end = head_end.end()
+        raw_head = data[position:end]
+        unconfirmed = self._unconfirmed
+        self._unconfirmed = None
+        if unconfirmed is not None and not unconfirmed.status and unconfirmed.local_reply is None:
+            raise AmbiguousLineEndingError("more after a head whose end the service may not have seen")
+        head = parse_request(raw_head)
+        if not head.well_formed and len(data) - end > head.length:
+            raise AmbiguousLineEndingError("more after a head whose end the service may not see")
+        self.current = exchange = Exchange(self.count, head)
+        if not head.well_formed:
+            self._unconfirmed = exchange
+        self.count += 1
+        self.body = request_body(head)
+        self._awaits_continue = head.expect_continue and end == len(data)
+        if self.body is None:
+            self._finish(exchange)
+        return MessageFragment(HEAD, exchange, raw_head, exchange.request_complete), end
+
+    def _finish(self, exchange: Exchange) -> None:
+        self.body = None
+        exchange.request_complete = True
+        self.paused = exchange.head.upgrade if exchange.local_reply is None else exchange.local_reply_at > 0
+
+
+class ResponseReader:
+    """Splits a server's byte stream into the responses to the exchanges in `queue`, oldest first.
+
+    When a response ends, the caller must remove its exchange from the queue before it takes the next fragment.
+    """
+
+    __slots__ = ("_may_get_last_chunk", "body", "buffer", "queue", "switched", "unparsable", "unparsable_counter")
+
+    def __init__(self, queue: deque[Exchange]) -> None:
+        self.queue = queue
+        # Some servers send the last chunk even for a response that announces chunks but cannot have a body.
+        self._may_get_last_chunk = False
+        self.buffer = b""
+        """The bytes of an incomplete head."""
+        self.body: Body | None = None
+        self.unparsable = False
+        """Whether the server has sent something that is not HTTP, or a response without a request."""
+        self.switched = False
+        """Whether the connection has switched to another protocol."""
+        self.unparsable_counter = ""
+        """The name of the counter for the requests that are no longer parsed."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the next byte starts a response."""
+        return not (
+            self.buffer or self.body is not None or self.unparsable or self.switched or self._may_get_last_chunk
+        )
+
+    def read_single(self, data: bytes) -> bool:
+        """Consume `data` if it is exactly one simple response or lies within a fixed-length body.
+
+        This shortcut handles most responses. If it returns True and `body` is None, the response has ended and the
+        caller must remove the oldest exchange from the queue. If it returns False, the caller must use `feed`.
+        """
+        body = self.body
+        if body is not None:
+            remaining: int = getattr(body, "remaining", 0)
+            if len(data) > remaining:
+                return False
+            body.consume(data, 0)
+            if body.done:
+                self.body = None
+            return True
+        if self.buffer or not self.queue or self.unparsable or self.switched:
+            return False
+        oldest = self.queue[0]
+        # Content-Length does not frame these responses.
+        if oldest.head.method in ("HEAD", "CONNECT"):
+            return False
+        status = match_complete_response(data)
+        if status:
+            oldest.status = status
+            self._may_get_last_chunk = False
+        return status > 0
+
+    def feed(self, data: bytes) -> Iterator[MessageFragment]:
+        """Yield the fragments of `data`, and keep any incomplete head in `buffer`."""
+        position = 0
+        if self.buffer:
+            data = self.buffer + data
+            self.buffer = b""
+        while position < len(data):
+            if self.unparsable or self.switched:
+                yield MessageFragment(RAW, None, data[position:], False)
+                return
+            padding_end = self._skip_padding(data, position) if self.body is None else position
+            if padding_end > position:
+                yield MessageFragment(BODY, None, data[position:padding_end], False)
+                position = padding_end
+                continue
+            if not self.queue or self.queue[0].local_reply is not None:
+                self.unparsable = True
+                self.unparsable_counter = UNFOLLOWED_OTHER
+                continue
+            try:
+                fragment, position = (
+                    self._read_body(data, position) if self.body is not None else self._read_head(data, position)
+                )
+            except HttpParseError as error:
+                self.unparsable = True
+                self.unparsable_counter = error.counter or UNFOLLOWED_OTHER
+                continue
+            if fragment is None:
+                self.buffer = data[position:]
+                return
+            yield fragment
+
+    def _read_body(self, data: bytes, position: int) -> tuple[MessageFragment, int]:
+        assert self.body is not None
+        end = self.body.consume(data, position)
+        done = self.body.done
+        if done:
+            self.body = None
+        return MessageFragment(
+            BODY, self.queue[0], data if end - position == len(data) else data[position:end], done
+        ), end
+
+    def _skip_padding(self, data: bytes, position: int) -> int:
+        """Return the offset of the next response, skipping empty lines and a stray last chunk."""
+        if self._may_get_last_chunk:
+            self._may_get_last_chunk = False
+            if data.startswith(_LAST_CHUNK, position):
+                return position + len(_LAST_CHUNK)
+        while position < len(data) and data[position] in b"\r\n":
+            position += 1
+        return position
+
+    def _read_head(self, data: bytes, position: int) -> tuple[MessageFragment | None, int]:
+        head_end = HEAD_END.search(data, position)
+        if head_end is None:
+            if not _VERSION_PREFIX.startswith(data[position : position + len(_VERSION_PREFIX)]):
+                raise HttpParseError("no response")
+            if len(data) - position > limits.PROXY_BUFFER_BYTES:
+                raise HeadTooLongError("no end of a head")
+            return None, position
+        raw_head = data[position : head_end.end()]
+        return self._start_response(parse_response(raw_head), raw_head), head_end.end()
+
+    def _start_response(self, head: ResponseHead, raw_head: bytes) -> MessageFragment:
+        """Apply a complete head to the oldest exchange, and return its fragment."""
+        exchange = self.queue[0]
+        method = exchange.head.method
+        if head.status == 101 or (method == "CONNECT" and 200 <= head.status < 300):
+            self.switched = True
+            exchange.status = head.status
+            return MessageFragment(BODY, exchange, raw_head, True)
+        if head.status < 200:
+            return MessageFragment(BODY, exchange, raw_head, False)  # An interim response precedes the final one.
+        exchange.response = head
+        exchange.status = head.status
+        self.body = response_body(head, method)
+        self._may_get_last_chunk = self.body is None and head.chunked
+        return MessageFragment(HEAD, exchange, raw_head, self.body is None)

@@ -1,0 +1,467 @@
+"""An HTTP/1.1 parser that finds the boundaries of messages (RFC 9112).
+
+The *head* of a message is its start line and header section. Only the fields that determine the message's framing are
+parsed eagerly; the others are parsed when a fault needs them.
+
+The parser rejects any head whose framing two implementations could interpret differently, as in request smuggling (RFC
+9112, 11.2). Such a connection is relayed unchanged, because what the proxy takes for a complete request might be only
+part of one for the server.
+
+The `Body` classes find the end of a message body (RFC 9112, 6 and 7.1).
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final, NamedTuple, Protocol
+
+from raftchaos import limits
+
+HEAD_END: Final = re.compile(rb"\n\r?\n")  # Most servers accept a bare LF as a line ending.
+_MAX_LENGTH_DIGITS: Final = 18
+_MAX_CACHED_HEAD_BYTES: Final = 2_048  # Larger heads are parsed every time, to keep the cache small.
+
+_TOKEN: Final = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,32}"
+_METHOD: Final = re.compile(_TOKEN)
+_REQUEST_LINE: Final = re.compile(rb"(%s) ++([^\0\r\n]*[^\0\r\n ]) ++HTTP/(1\.[01]) *\r?\n" % _TOKEN)
+REQUEST_LINES: Final = re.compile(rb"^[A-Z]+ [^\r\n]+ HTTP/1\.[01]\r?$", re.M)
+_STATUS_LINE: Final = re.compile(rb"HTTP/(1\.[01]) +([1-9][0-9][0-9])(?: [^\r\n]*)?\r?\n")
+_PROXY_V1_HEADER: Final = re.compile(rb"PROXY (?:UNKNOWN|TCP[46] )[^\r\n]{0,90}\r\n")
+_PROXY_V2_SIGNATURE: Final = b"\0\r\nQUIT\n"
+"""The signature of version 2 of the PROXY protocol, without the two CRLFs that begin it."""
+_PROXY_V2_LENGTH_START: Final = 10
+_PROXY_V2_LENGTH_END: Final = 12
+"""The position of the length field, relative to the start of `_PROXY_V2_SIGNATURE`."""
+_OBSOLETE_FOLD: Final = re.compile(rb"\r?\n[ \t]+")
+
+# The first pattern matches anything that some parser might take for Content-Length or Transfer-Encoding. The next two
+# match only the single-line forms on which all parsers agree.
+_POSSIBLE_FRAMING_FIELD: Final = re.compile(
+    rb"[\r\n][^a-z\r\n]*(?:content[^a-z]?length|transfer[^a-z]?encoding)(?![-\w])", re.I
+)
+_CONTENT_LENGTH: Final = re.compile(rb"\ncontent-length: *([0-9]{1,18})(?: *, *\1)* *(?=\r?\n(?![ \t]))", re.I)
+_CHUNKED_CODING: Final = re.compile(
+    rb"\n(transfer-encoding): *(?:(?:x-)?(?:gzip|deflate|compress) *, *)*chunked *(?=\r?\n(?![ \t]))", re.I
+)
+_IDENTITY_CODING: Final = re.compile(rb"\ntransfer-encoding: *identity *(?=\r?\n(?![ \t]))")
+_CONNECTION: Final = re.compile(rb"\nconnection:([^\r\n]*)", re.I)
+_EXPECT_CONTINUE: Final = re.compile(rb"\nexpect:[ \t]*100-continue", re.I)
+
+# Ordinary fields are unfolded lines that do not affect framing, expectations or upgrades. Each line is matched
+# possessively, so that a failed match costs no more than a successful one. The outer loop avoids `*+`, because Python
+# 3.11 loses its position in a possessive group.
+_ORDINARY_FIELDS: Final = rb"(?:(?![CETUcetu](?i:ontent.?l|rans|xpect|pgrade:))[A-Za-z][ -~]*+\r\n)*"
+# A simple message has only ordinary fields and at most one Content-Length. Nearly all messages are simple.
+_SIMPLE_HEADER_SECTION: Final = (
+    _ORDINARY_FIELDS + rb"(?:[Cc]ontent-[Ll]ength: ([0-9]{1,15})\r\n" + _ORDINARY_FIELDS + rb")?\r\n"
+)
+_match_simple_request: Final = re.compile(
+    rb"((?:GET|POST|PUT|PATCH|DELETE|OPTIONS) [!-~]++) HTTP/1\.1\r\n" + _SIMPLE_HEADER_SECTION
+).match
+_match_simple_response: Final = re.compile(
+    rb"HTTP/1\.[01] ([2-5][0-9][0-9])(?: [ -~]*+)?\r\n" + _SIMPLE_HEADER_SECTION
+).match
+_STATUSES_WITHOUT_BODY: Final = (b"204", b"304")
+
+_KNOWN_METHODS: Final = (
+    b"GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK SEARCH "
+    b"REPORT MKACTIVITY CHECKOUT MERGE NOTIFY SUBSCRIBE UNSUBSCRIBE PURGE LINK UNLINK BIND REBIND UNBIND ACL QUERY "
+    b"LIST BAN"
+).split()
+
+HeaderFields = tuple[tuple[bytes, bytes], ...]
+
+
+class HttpParseError(ValueError):
+    """The bytes cannot be parsed as HTTP/1.1."""
+
+    counter = ""
+    """The name of the counter for later requests on the connection, which are no longer parsed."""
+
+
+class AmbiguousLengthError(HttpParseError):
+    """Two parsers could disagree about the length of the message."""
+
+    counter = "unfollowed_size"
+
+
+class AmbiguousLineEndingError(HttpParseError):
+    """Two parsers could disagree about where the lines of the message end."""
+
+    counter = "unfollowed_lines"
+
+
+class HeadTooLongError(HttpParseError):
+    """The head exceeds the buffer limit."""
+
+    counter = "unfollowed_long"
+
+
+class RequestHead(NamedTuple):
+    """The parts of a request that are needed to find its end, respond to it and match it."""
+
+    method: str
+    target: bytes
+    version: str
+    fields: bytes | HeaderFields
+    """The raw head, or its parsed header fields."""
+    upgrade: bool
+    """Whether the request asks to switch protocols, with Upgrade or CONNECT. The response decides."""
+    expect_continue: bool
+    chunked: bool
+    length: int
+    well_formed: bool = True
+    """Whether all lines end in CRLF. If not, only a response proves that the server saw the same end of the head."""
+
+    @property
+    def keep_alive(self) -> bool:
+        """Whether the client intends to reuse the connection."""
+        connection = _connection_options(self.fields) if isinstance(self.fields, bytes) else b""
+        return b"keep-alive" in connection if self.version == "1.0" else b"close" not in connection
+
+    @property
+    def headers(self) -> HeaderFields:
+        """The name and value of each header field."""
+        return _parse_fields(self.fields)
+
+
+class ResponseHead(NamedTuple):
+    """The parts of a response that are needed to find its end."""
+
+    status: int
+    fields: bytes | HeaderFields
+    chunked: bool
+    length: int | None
+    """The Content-Length. Without one, a body that is not chunked lasts until the connection closes."""
+    well_formed: bool
+    """Whether the line endings and framing conform to the standard. Faults edit only such responses."""
+
+    @property
+    def headers(self) -> HeaderFields:
+        """The name and value of each header field."""
+        return _parse_fields(self.fields)
+
+
+def _connection_options(head: bytes) -> bytes:
+    """Return the combined value of the Connection fields in lowercase."""
+    return b",".join(_CONNECTION.findall(head)).lower()
+
+
+def _parse_fields(head: bytes | HeaderFields) -> HeaderFields:
+    if not isinstance(head, bytes):
+        return head
+    lines = [line.partition(b":") for line in _OBSOLETE_FOLD.sub(b" ", head).split(b"\n")[1:]]
+    return tuple((name.strip(), value.strip()) for name, colon, value in lines if colon)
+
+
+def _has_crlf_line_endings(head: bytes) -> bool:
+    """Return whether all lines end in CRLF, as opposed to a bare LF.
+
+    Raises:
+        AmbiguousLineEndingError: The head contains a bare CR or a NUL.
+    """
+    if len(head.splitlines()) == head.count(b"\r\n") and b"\0" not in head:
+        return True
+    if head.count(b"\r") != head.count(b"\r\n") or b"\0" in head:
+        raise AmbiguousLineEndingError("a carriage return or a zero within a line")
+    return False
+
+
+def _parse_framing(head: bytes, lower_head: bytes) -> tuple[bool, int | None]:
+    """Return whether the body is chunked, and its Content-Length if there is one (RFC 9112, 6.3).
+
+    Raises:
+        AmbiguousLengthError: The framing fields are malformed or conflict.
+    """
+    if b"transfer" not in lower_head:
+        start = lower_head.find(b"length")
+        if start < 0:
+            return False, None
+        # Nearly all heads contain "length" only once, in a canonical field, and need no regular expression. The
+        # offsets are the lengths of "\ncontent-" (9), "length" (6) and "length: " (8).
+        if lower_head.startswith(b"\ncontent-length: ", start - 9) and lower_head.find(b"length", start + 6) < 0:
+            end = lower_head.find(b"\r\n", start)
+            value = lower_head[start + 8 : end]
+            if value.isdigit() and lower_head[end + 2] not in b" \t" and len(value) <= _MAX_LENGTH_DIGITS:
+                return False, int(value)
+    lengths = _CONTENT_LENGTH.findall(head)
+    codings = _CHUNKED_CODING.findall(head)
+    if (
+        len(_POSSIBLE_FRAMING_FIELD.findall(head)) != len(lengths) + len(codings)
+        or len(codings) > 1
+        or len(set(lengths)) > 1
+    ):
+        raise AmbiguousLengthError("an ambiguous content length")
+    return bool(codings), int(lengths[0]) if lengths else None
+
+
+def match_complete_request(data: bytes) -> bytes | None:
+    """Return the raw method and target if `data` is exactly one simple request with its body, and None otherwise."""
+    match = _match_simple_request(data)
+    if match is None:
+        return None
+    method_and_target, length = match.groups()
+    return method_and_target if match.end() + int(length or 0) == len(data) else None
+
+
+def match_complete_response(data: bytes) -> int:
+    """Return the status if `data` is exactly one simple final response with its body, and 0 otherwise."""
+    match = _match_simple_response(data)
+    if match is None:
+        return 0
+    status, length = match.groups()
+    if status in _STATUSES_WITHOUT_BODY:
+        length = b"0"
+    return int(status) if length and match.end() + int(length) == len(data) else 0
+
+
+def parse_simple_request(data: bytes) -> RequestHead | None:
+    """Return the head at the start of `data` if it is the complete head of a simple request, and None otherwise."""
+    match = _match_simple_request(data)
+    if match is None:
+        return None
+    method_and_target, length = match.groups()
+    method, _, target = method_and_target.partition(b" ")
+    head = data[: match.end()]
+    return RequestHead(method.decode("ascii"), target, "1.1", head, False, False, False, int(length or 0))
+
+
+def _parse_request(head: bytes) -> RequestHead:
+    simple_head = parse_simple_request(head)
+    if simple_head is not None:
+        return simple_head
+    match = _REQUEST_LINE.match(head)
+    if match is None:
+        raise HttpParseError("no request line")
+    method, target, version = match.groups()
+    lower_head = head.lower()
+    well_formed = _has_crlf_line_endings(head)
+    chunked, length = _parse_framing(head, lower_head)
+    if chunked and (length is not None or version == b"1.0"):
+        raise AmbiguousLengthError("chunked encoding with a content length, or in a version without it")
+    if not well_formed and (chunked or (length is not None and b"\r" in head)):
+        raise AmbiguousLineEndingError("a body after lines that end in more than one way")
+    return RequestHead(
+        method=method.decode("ascii"),
+        target=target,
+        version=version.decode("ascii"),
+        fields=head,
+        upgrade=method == b"CONNECT" or (b"\nupgrade:" in lower_head and b"upgrade" in _connection_options(head)),
+        expect_continue=b"\nexpect:" in lower_head and _EXPECT_CONTINUE.search(head) is not None,
+        chunked=chunked,
+        length=length or 0,
+        well_formed=well_formed,
+    )
+
+
+def _parse_response(head: bytes) -> ResponseHead:
+    simple_match = _match_simple_response(head)
+    if simple_match is not None:
+        status, size = simple_match.groups()
+        return ResponseHead(int(status), head, False, int(size) if size else None, True)
+    match = _STATUS_LINE.match(head)
+    if match is None:
+        raise HttpParseError("no status line")
+    well_formed = _has_crlf_line_endings(head)
+    lower_head = head.lower()
+    if b"identity" in lower_head:
+        lower_head = _IDENTITY_CODING.sub(b"", lower_head)  # Old servers send this to mean no coding.
+    chunked, length = _parse_framing(lower_head, lower_head)
+    if chunked and (length is not None or match[1] == b"1.0"):
+        # Transfer-Encoding overrides Content-Length (RFC 9112, 6.3).
+        well_formed = False
+        length = None
+    return ResponseHead(int(match[2]), head, chunked, length, well_formed)
+
+
+_parse_request_cached = lru_cache(maxsize=256)(_parse_request)
+_parse_response_cached = lru_cache(maxsize=256)(_parse_response)
+
+
+def parse_request(head: bytes) -> RequestHead:
+    """Parse a request head that includes its final empty line. Results are cached, since clients repeat heads.
+
+    Raises:
+        HttpParseError: The head is invalid or ambiguous.
+    """
+    return _parse_request_cached(head) if len(head) <= _MAX_CACHED_HEAD_BYTES else _parse_request(head)
+
+
+def parse_response(head: bytes) -> ResponseHead:
+    """Parse a response head that includes its final empty line.
+
+    Raises:
+        HttpParseError: The head is invalid or ambiguous.
+    """
+    return _parse_response_cached(head) if len(head) <= _MAX_CACHED_HEAD_BYTES else _parse_response(head)
+
+
+def skip_proxy_protocol_header(data: bytes, position: int) -> int:
+    """Return the offset after the header of HAProxy's PROXY protocol, by which a load balancer identifies its client.
+
+    The result is `position` if no such header starts there, and exceeds `len(data)` if the header is incomplete.
+    """
+    if match := _PROXY_V1_HEADER.match(data, position):
+        return match.end()
+    if not _PROXY_V2_SIGNATURE.startswith(data[position : position + len(_PROXY_V2_SIGNATURE)]):
+        return position
+    length_field = data[position + _PROXY_V2_LENGTH_START : position + _PROXY_V2_LENGTH_END]
+    if len(length_field) != 2:
+        return len(data) + 1
+    return position + _PROXY_V2_LENGTH_END + int.from_bytes(length_field, "big")
+
+
+def may_begin_request(prefix: bytes) -> bool:
+    """Return whether an incomplete head could still turn out to be a request."""
+    if b"\n" in prefix:
+        return _REQUEST_LINE.match(prefix) is not None
+    method = prefix.partition(b" ")[0].rstrip(b"\r")
+    return _METHOD.fullmatch(method) is not None
+
+
+def certainly_begins_request(prefix: bytes) -> bool:
+    """Return whether the bytes are clearly the start of a request, so that more will follow.
+
+    Other bytes must not be held back: they may be a complete message of another protocol, whose client is waiting for a
+    response.
+    """
+    method, space, rest = prefix.partition(b" ")
+    if space:
+        return b"\n" in prefix or method in _KNOWN_METHODS or rest[:1] in (b"/", b"*")
+    return any(known_method.startswith(method) for known_method in _KNOWN_METHODS)
+
+
+_MAX_CHUNK_LINE_BYTES: Final = 4 * 1024
+_MAX_CHUNK_SIZE_DIGITS: Final = 15
+_HEX_DIGITS: Final = b"0123456789abcdefABCDEF"
+
+
+class Body(Protocol):
+    """An incremental parser that finds the end of one message body."""
+
+    done: bool
+
+    def consume(self, data: bytes, start: int) -> int:
+        """Consume the body's bytes in `data` from `start` onward, and return the offset after the last one.
+
+        Raises:
+            AmbiguousLengthError: The chunked framing is malformed.
+        """
+        ...
+
+
+class FixedLengthBody:
+    """A body whose length is given by Content-Length."""
+
+    __slots__ = ("done", "remaining")
+
+    def __init__(self, length: int) -> None:
+        self.remaining = length
+        self.done = length == 0
+
+    def consume(self, data: bytes, start: int) -> int:
+        consumed = min(self.remaining, len(data) - start)
+        self.remaining -= consumed
+        self.done = self.remaining == 0
+        return start + consumed
+
+
+class CloseDelimitedBody:
+    """A body that ends when the connection closes."""
+
+    __slots__ = ("done",)
+
+    def __init__(self) -> None:
+        self.done = False
+
+    def consume(self, data: bytes, start: int) -> int:
+        return len(data)
+
+
+class ChunkedBody:
+    """A body in the chunked transfer coding: chunks with size lines, then trailers up to an empty line."""
+
+    __slots__ = ("_in_trailers", "_line", "_remaining", "_trailer_bytes", "data_spans", "done")
+
+    def __init__(self) -> None:
+        self.done = False
+        self.data_spans: list[tuple[int, int]] | None = None
+        """If set to a list, receives the (start, end) offsets of the chunk data consumed. The caller clears it."""
+        self._remaining = 0  # The bytes left in the current chunk, including its CRLF.
+        self._line = b""  # The incomplete size line or trailer line.
+        self._in_trailers = False
+        self._trailer_bytes = 0
+
+    def consume(self, data: bytes, start: int) -> int:
+        size = len(data)
+        while start < size and not self.done:
+            if self._remaining:
+                start = self._consume_chunk_data(data, start)
+                continue
+            end = data.find(b"\n", start)
+            self._line += data[start : end + 1] if end >= 0 else data[start:]
+            if len(self._line) > _MAX_CHUNK_LINE_BYTES:
+                raise AmbiguousLengthError("a chunk's line is too long")
+            if end < 0:
+                if not self._in_trailers and self._line[0] not in _HEX_DIGITS:
+                    raise AmbiguousLengthError("a chunk's size is not a number")
+                return size
+            start = end + 1
+            line = self._line
+            self._line = b""
+            self._parse_line(line)
+        return start
+
+    def _consume_chunk_data(self, data: bytes, start: int) -> int:
+        consumed = min(self._remaining, len(data) - start)
+        remaining_before = self._remaining
+        self._remaining -= consumed
+        for distance_from_end, expected in ((2, b"\r"), (1, b"\n")):  # Each chunk ends in CRLF.
+            offset = remaining_before - distance_from_end
+            if 0 <= offset < consumed and data[start + offset : start + offset + 1] != expected:
+                raise AmbiguousLengthError("a chunk does not end where its size says")
+        if self.data_spans is not None and remaining_before > 2:
+            self.data_spans.append((start, start + min(consumed, remaining_before - 2)))
+        return start + consumed
+
+    def _parse_line(self, line: bytes) -> None:
+        if not line.endswith(b"\r\n") or line.count(b"\r") > 1:
+            raise AmbiguousLengthError("an odd line end in a chunked body")
+        if self._in_trailers:
+            self._trailer_bytes += len(line)
+            if self._trailer_bytes > limits.MAX_HTTP_HEAD_BYTES:
+                raise AmbiguousLengthError("too many trailers")
+            self.done = line == b"\r\n"
+            return
+        digits = line[:-2].partition(b";")[0].rstrip(b" \t")
+        if not 1 <= len(digits) <= _MAX_CHUNK_SIZE_DIGITS or not all(digit in _HEX_DIGITS for digit in digits):
+            raise AmbiguousLengthError("a chunk's size is not a number")
+        length = int(digits, 16)
+        self._in_trailers = length == 0
+        self._remaining = length + 2 if length else 0
+
+
+def is_event_stream(head: ResponseHead) -> bool:
+    """Return whether the response is a stream of server-sent events."""
+    return any(
+        name.lower() == b"content-type" and value.startswith(b"text/event-stream") for name, value in head.headers
+    )
+
+
+def request_body(head: RequestHead) -> Body | None:
+    """Return a parser for the request's body, or None if it has no body."""
+    if head.chunked:
+        return ChunkedBody()
+    return FixedLengthBody(head.length) if head.length else None
+
+
+def response_body(head: ResponseHead, method: str) -> Body | None:
+    """Return a parser for the body of a response to `method`, or None if it has no body."""
+    if method == "HEAD" or head.status in (204, 304) or head.status < 200:
+        return None
+    if head.chunked:
+        return ChunkedBody()
+    if head.length is None:
+        return CloseDelimitedBody()
+    return FixedLengthBody(head.length) if head.length else None

@@ -1,0 +1,168 @@
+"""Editing of HTTP/1.1 messages in transit.
+
+Edits see a head as a list of lines, and a body as its content without the transfer coding. Once editing has begun, it
+continues to the end of the message, because the edited head has told the recipient which framing to expect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftchaos.proxy.engine.commands import CloseMode
+from raftchaos.proxy.protocols.http1.parser import Body, ChunkedBody
+
+FAULT_NAME_HEADER = b"Raftchaos-Fault"
+"""The header field that names the injected fault, if the experiment asks for it."""
+_LAST_CHUNK = b"0\r\n\r\n"
+
+
+class MutableHead:
+    """The start line and header fields of a message, in editable form. Field names are case-insensitive."""
+
+    __slots__ = ("_lines", "start_line")
+
+    def __init__(self, raw: bytes) -> None:
+        self.start_line, *lines = raw[:-4].split(b"\r\n")
+        self._lines: list[tuple[bytes, bytes]] = []  # Pairs of lowercase name and complete line.
+        for line in lines:
+            if line[:1] in b" \t" and self._lines:  # Line folding is obsolete, but still occurs.
+                name, previous_line = self._lines.pop()
+                self._lines.append((name, previous_line + b"\r\n" + line))
+            else:
+                self._lines.append((line.partition(b":")[0].strip().lower(), line))
+
+    def values(self, name: bytes) -> list[bytes]:
+        """Return the values of all fields with this name."""
+        lower_name = name.lower()
+        return [line.partition(b":")[2].strip() for key, line in self._lines if key == lower_name]
+
+    def remove(self, name: bytes) -> bool:
+        """Remove all fields with this name, and return whether there were any."""
+        lower_name = name.lower()
+        previous_count = len(self._lines)
+        self._lines = [line for line in self._lines if line[0] != lower_name]
+        return len(self._lines) < previous_count
+
+    def set(self, name: bytes, value: bytes) -> None:
+        """Replace all fields with this name by a single one."""
+        self.remove(name)
+        self.add(name, value)
+
+    def add(self, name: bytes, value: bytes) -> None:
+        """Append a field, keeping any others with the same name."""
+        self._lines.append((name.lower(), name + b": " + value))
+
+    @property
+    def chunked(self) -> bool:
+        """Whether the body uses the chunked transfer coding."""
+        return any(
+            value.rpartition(b",")[2].strip().lower() == b"chunked" for value in self.values(b"Transfer-Encoding")
+        )
+
+    @property
+    def length(self) -> int | None:
+        """The Content-Length in bytes, or None if it is absent or the body is chunked."""
+        lengths = self.values(b"Content-Length")
+        if not lengths or self.chunked:
+            return None
+        # Some senders repeat the value, as in "2, 2".
+        return int(lengths[0].partition(b",")[0])
+
+    def set_length(self, length: int) -> None:
+        """Frame the body by a Content-Length of `length` bytes instead of by chunks."""
+        self.remove(b"Transfer-Encoding")
+        self.remove(b"Trailer")
+        self.set(b"Content-Length", b"%d" % length)
+
+    def encode(self) -> bytes:
+        """Serialize the head, including its final empty line."""
+        return b"\r\n".join([self.start_line, *(line for _, line in self._lines), b"", b""])
+
+
+class Edit:
+    """The changes that one fault makes to one message. Subclasses override the hooks that they need."""
+
+    reads_body = False
+    """Whether the body hooks are needed. If no edit needs them, the body and its framing pass unchanged."""
+
+    def __init__(self) -> None:
+        self.close_mode: CloseMode | None = None
+        """Set by `body_prefix` or `edit_body` to truncate the message and close the connection in this way."""
+
+    def edit_head(self, head: MutableHead) -> None:
+        """Change the head in place."""
+
+    def body_prefix(self) -> bytes:
+        """Return content to send before the received body."""
+        return b""
+
+    def edit_body(self, data: bytes) -> bytes:
+        """Return the content to send in place of this part of the body."""
+        return data
+
+    def on_body_end(self) -> None:
+        """Handle the end of the received body."""
+
+
+class MessageEditor:
+    """Applies the edits of several faults to one message, and frames the result as the edited head specifies."""
+
+    __slots__ = ("_data_spans", "_edits", "_head", "_input_body", "_truncated", "close_mode")
+
+    def __init__(self, edits: Sequence[Edit], body: Body | None) -> None:
+        """Create an editor that takes ownership of `body`, the parser for the received body if there is one."""
+        self._edits = edits
+        self._input_body = body if any(edit.reads_body for edit in self._edits) else None
+        self._data_spans: list[tuple[int, int]] = []
+        if isinstance(self._input_body, ChunkedBody):
+            self._input_body.data_spans = self._data_spans
+        self._head = MutableHead(b"\r\n\r\n")
+        self._truncated = False
+        self.close_mode: CloseMode | None = None
+        """If set, the connection must be closed in this way after the output so far."""
+
+    @property
+    def is_mid_body(self) -> bool:
+        """Whether the body is being reframed and has not ended yet."""
+        return self._input_body is not None and not self._input_body.done
+
+    def start(self, raw_head: bytes) -> bytes:
+        """Return the edited head, followed by any part of the body that can be sent immediately."""
+        self._head = MutableHead(raw_head)
+        for edit in self._edits:
+            edit.edit_head(self._head)
+        if self._input_body is None:
+            return self._head.encode()
+        data = b""
+        for edit in self._edits:
+            data = edit.body_prefix() + (edit.edit_body(data) if data else b"")
+        return self._head.encode() + self._encode_content(data)
+
+    def feed(self, data: bytes, is_last: bool) -> bytes:
+        """Consume raw bytes of the body, and return the bytes to send. `is_last` marks the end of the body."""
+        if self._input_body is None or self._input_body.done:  # Empty lines may follow a request.
+            return data
+        if self._truncated:
+            return b""
+        self._input_body.consume(data, 0)
+        if isinstance(self._input_body, ChunkedBody):
+            data = b"".join(data[start:stop] for start, stop in self._data_spans)
+            self._data_spans.clear()
+        for edit in self._edits:
+            data = edit.edit_body(data) if data else b""
+            if is_last:
+                edit.on_body_end()
+        output = self._encode_content(data)
+        if is_last and self._head.chunked and self.close_mode is None:
+            output += _LAST_CHUNK
+        return output
+
+    def _encode_content(self, data: bytes) -> bytes:
+        """Adopt any close that an edit has requested, and wrap the content in a chunk if the head calls for it."""
+        for edit in self._edits:
+            if edit.close_mode is not None:
+                self.close_mode = edit.close_mode
+                self._truncated = True
+        if self._head.chunked and data:
+            return b"%x\r\n%s\r\n" % (len(data), data)
+        return data

@@ -1,0 +1,422 @@
+"""Passive tracking of the HTTP/1.1 messages on a connection whose bytes are relayed unchanged.
+
+The tracker pairs responses with requests, records statistics, and keeps the state that a fault needs in order to start
+in the middle of a connection. Every connection starts as HTTP/1.1. If it turns out to use another protocol, the tracker
+passes its data to that protocol's filter (see `raftchaos.proxy.protocols.detect`).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.protocols.detect import SKIPPED_NOT_HTTP, SKIPPED_TLS, detect_protocol
+from raftchaos.proxy.protocols.http1.framing import (
+    HEAD,
+    RAW,
+    Exchange,
+    ExchangeObserver,
+    MessageFragment,
+    RequestReader,
+    ResponseReader,
+)
+from raftchaos.proxy.protocols.http1.parser import CloseDelimitedBody, FixedLengthBody, is_event_stream
+from raftchaos.proxy.protocols.http2.filter import Http2Filter
+from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
+from raftchaos.proxy.protocols.request_response import RequestResponseFilter
+from raftchaos.proxy.protocols.websocket.filter import WebSocketFilter, is_websocket_upgrade
+from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.tls.sni import parse_server_name
+
+_UNLIMITED_BYTES = 1 << 62
+
+_HALF_CLOSE_SECONDS: Final = 0.02
+"""A client that closes its direction this soon after a request is still waiting for the response."""
+
+
+class Http1Tracker:
+    """Tracks the requests and responses of one connection."""
+
+    __slots__ = (
+        "_abandoned",
+        "_all_toxics",
+        "_client_hello",
+        "_exchanges",
+        "_filter",
+        "_flushed_bytes",
+        "_last_upload_poll",
+        "_notify_engine",
+        "_pipes",
+        "_progress_at_last_poll",
+        "_protocol_notes",
+        "_requests",
+        "_responses",
+        "_server_closed_at",
+        "_stats",
+        "client_closed_at",
+        "delivering",
+        "host",
+        "non_http_counter",
+        "pending_replies",
+        "sampled",
+        "unparsed_counter",
+    )
+
+    def __init__(self, stats: ProxyCounters, pipes: Pipeline, notify_engine: Callable[[], None]) -> None:
+        """Create a tracker that calls `notify_engine` when it encounters something that the engine must handle."""
+        self._stats = stats
+        self._pipes = pipes
+        self._notify_engine = notify_engine
+        self._exchanges: deque[Exchange] = deque()  # Those without a complete response, oldest first.
+        self._requests = RequestReader()
+        self._responses = ResponseReader(self._exchanges)
+        self._flushed_bytes = [0, 0]  # For each direction, how much of the reader's buffer was already relayed.
+        self._filter: ProtocolFilter | None = None  # Set once the connection uses another protocol.
+        self._last_upload_poll = 0.0  # The time of the last poll at which the oldest request was still incomplete.
+        self._progress_at_last_poll: tuple[object, ...] = ()  # Set only once the client has closed its direction.
+        self._all_toxics: Sequence[Toxic] = ()
+        self._protocol_notes: tuple[tuple[str, str], ...] = ()
+        self._abandoned = False  # Whether the client has gone and its requests were counted as failed.
+        self._server_closed_at = 0.0
+        self._client_hello = b""  # The client's first bytes, buffered until `host` is known.
+        self.host: str | None = None
+        """The server name in the client's TLS handshake (SNI). It is empty if there is none, and None until known."""
+        self.non_http_counter = ""
+        """Empty while the connection is HTTP/1.1, and afterward the name of the counter for its protocol."""
+        self.unparsed_counter = ""
+        """The name of the counter for requests that are not parsed because they follow an ambiguous message."""
+        self.delivering: deque[Exchange] = deque()
+        """The exchanges whose response has been read completely but may still be queued for the client."""
+        self.client_closed_at = 0.0
+        """The time at which the client closed the connection, or 0 if it has not or the server closed first."""
+        self.pending_replies = 0
+        """The number of local replies, or of frames delayed by the protocol filter, that are yet to be sent."""
+        self.sampled: bool | None = None
+        """Whether an active fault's sample includes this connection, or None if no fault samples connections."""
+
+    def track(self, direction: int, data: bytes, now: float) -> bool:
+        """Parse data that is relayed unchanged. The result is always True."""
+        if self.host is None and direction == UPSTREAM:
+            self.read_server_name(data)
+        if self.non_http_counter:
+            self._observe_non_http(direction, data, now)
+            return True
+        if direction == UPSTREAM:
+            exchange = self._requests.read_single(data)
+            if exchange is not None:
+                self._start_exchange(exchange, now)
+            else:
+                self._track_requests(data, now)
+        elif self._responses.read_single(data):
+            if self._responses.body is None:
+                exchange = self._exchanges.popleft()
+                self._record_outcome(exchange, exchange.status, now - exchange.started_at)
+        else:
+            self._track_responses(data, now)
+        return True
+
+    def read_server_name(self, data: bytes) -> bool:
+        """Look for the TLS server name in the client's first bytes, and return whether `host` is now known."""
+        self._client_hello += data
+        self.host = parse_server_name(self._client_hello)
+        if self.host is None:
+            return False
+        self._client_hello = b""
+        return True
+
+    def add_protocol_note(self, protocol: str, counter: str) -> None:
+        """Make all current and future faults of `protocol` count this connection under `counter`.
+
+        The counter says how the connection's TLS was handled, or why the connection cannot be parsed.
+        """
+        self._protocol_notes += ((protocol, counter),)
+        for toxic in self._all_toxics:
+            if toxic.protocol == protocol:
+                toxic.on_not_http(counter)
+
+    def replay_protocol_notes(self, toxic: Toxic) -> None:
+        """Report the earlier protocol notes to a toxic that has just been attached."""
+        for protocol, counter in self._protocol_notes:
+            if toxic.protocol == protocol:
+                toxic.on_not_http(counter)
+
+    def exclude_from_stats(self) -> None:
+        """Leave this connection out of all statistics, because it does not come from a real client."""
+        self._stats = ProxyCounters()
+        if isinstance(self._filter, Http2Filter):
+            self._filter.stats = self._stats
+
+    def _start_exchange(self, exchange: Exchange, now: float) -> None:
+        self._stats.requests += 1
+        exchange.started_at = now
+        exchange.sampled = self.sampled
+        self._exchanges.append(exchange)
+        if len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS:
+            self._notify_engine()  # The engine then pauses the client at the next event.
+
+    def _record_outcome(self, exchange: Exchange, status: int, seconds: float) -> None:
+        """Record a response that was sent to the client completely. Status 0 means that it never will be."""
+        observer = exchange.observer
+        if self._abandoned or (observer is not None and self._notify_observer(exchange, observer, status, seconds)):
+            return
+        counts = self._stats.current_second
+        counts.record_request(exchange.head, status, seconds)
+        if exchange.sampled is not None:
+            counts.record_sample_membership(exchange.sampled, status, seconds)
+
+    def _notify_observer(self, exchange: Exchange, observer: ExchangeObserver, status: int, seconds: float) -> bool:
+        """Report the outcome to the exchange's observer, and return whether to omit it from the statistics."""
+        if self.client_closed_at - exchange.started_at >= _HALF_CLOSE_SECONDS and not (
+            exchange.response and is_event_stream(exchange.response)
+        ):
+            # A response that arrives after the client has timed out is a failure.
+            observer.on_complete(0, self.client_closed_at - exchange.started_at)
+        else:
+            observer.on_complete(status, seconds or max(0.0, self._server_closed_at - exchange.started_at))
+        return observer.excluded_from_stats
+
+    def _track_requests(self, data: bytes, now: float) -> None:
+        for fragment in self._requests.feed(data):
+            if fragment.kind == HEAD and fragment.exchange is not None:
+                self._start_exchange(fragment.exchange, now)
+            elif fragment.kind == RAW:
+                self._stop_parsing_http(UPSTREAM, fragment.data)
+                self._observe_non_http(UPSTREAM, fragment.data, now)
+        self._flushed_bytes[UPSTREAM] = len(self._requests.buffer)
+        self._notify_engine()
+
+    def _track_responses(self, data: bytes, now: float) -> None:
+        for fragment in self._responses.feed(data):
+            if self._filter is not None:
+                self._observe_non_http(DOWNSTREAM, fragment.data, now)
+            elif fragment.end:
+                exchange = self._exchanges.popleft()
+                self._record_outcome(exchange, exchange.status, now - exchange.started_at)
+            if self._responses.switched and not self.non_http_counter:
+                self._observe_non_http(UPSTREAM, self._switch_protocols(fragment), now)
+            elif self._responses.unparsable and not self.non_http_counter:
+                client_data = self._stop_parsing_http(DOWNSTREAM, fragment.data)
+                self._observe_non_http(UPSTREAM, client_data, now)
+                self._observe_non_http(DOWNSTREAM, fragment.data, now)
+        self._flushed_bytes[DOWNSTREAM] = len(self._responses.buffer)
+        self._notify_engine()
+
+    def skippable_bytes(self, direction: int) -> int:
+        """Return how many bytes may bypass the tracker. The last byte of a body may not, as it ends the message."""
+        if self.non_http_counter:
+            return self._filter.skippable_bytes(direction) if self._filter is not None else _UNLIMITED_BYTES
+        body = (self._requests if direction == UPSTREAM else self._responses).body
+        if isinstance(body, CloseDelimitedBody):
+            return _UNLIMITED_BYTES
+        return body.remaining - 1 if isinstance(body, FixedLengthBody) else 0
+
+    def on_skipped(self, direction: int, count: int) -> None:
+        """Record that `count` bytes have bypassed the tracker."""
+        if direction == UPSTREAM and self._pipes.opaque_tracker is not None:
+            self._pipes.opaque_tracker.on_spliced()
+        if self._filter is not None:
+            self._filter.on_skipped(direction, count)
+            return
+        body = (self._requests if direction == UPSTREAM else self._responses).body
+        if isinstance(body, FixedLengthBody):
+            body.remaining -= count
+
+    @property
+    def request_count(self) -> int:
+        """The number of requests that have started on this connection."""
+        return self._requests.count
+
+    def skip_exchanges(self, count: int) -> None:
+        """Account for `count` exchanges that a fast path has already relayed and counted."""
+        self._requests.count += count
+
+    def is_idle(self) -> bool:
+        """Return whether the connection appears to be HTTP/1.1 and has no message in progress."""
+        return (
+            not (self._exchanges or self.delivering or self.non_http_counter or self._abandoned)
+            and self.sampled is None
+            and self._requests.is_idle
+            and self._responses.is_idle
+        )
+
+    def is_opaque(self) -> bool:
+        """Return whether the connection is no longer parsed, so that at most its exchanges are timed."""
+        timer = self._pipes.opaque_tracker
+        return (
+            bool(self.non_http_counter)
+            and self._filter is None
+            and self.host is not None
+            and (timer is None or timer.measures_all_exchanges)
+        )
+
+    def can_track_passively(self) -> bool:
+        """Return whether `track` is sufficient, because nothing is held back, being edited or owed to the client."""
+        exchanges = self._exchanges
+        if self._filter is not None and self._filter.has_pending_work:
+            return False
+        if self._requests.paused:
+            return False
+        if not exchanges:
+            return True
+        return (
+            len(exchanges) < limits.MAX_PIPELINED_REQUESTS
+            and not self.pending_replies
+            and not any(exchange.editors for exchange in exchanges)
+        )
+
+    def backpressure(self) -> tuple[bool, bool]:
+        """Return, for each direction, whether reading from its source should pause."""
+        if self._filter is not None:
+            return self._filter.is_full(UPSTREAM), self._filter.is_full(DOWNSTREAM)
+        requests = self._requests
+        reader_blocked = requests.paused and (
+            not requests.awaits_upgrade or len(requests.buffer) >= limits.PROXY_BUFFER_BYTES
+        )
+        return reader_blocked or len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS, False
+
+    def just_sent_request(self, now: float) -> bool:
+        """Return whether the client has just completed a request.
+
+        A client that closes its direction at this point still expects the response. A client that gives up closes
+        later.
+        """
+        exchanges = self._exchanges
+        return (
+            bool(exchanges) and exchanges[-1].request_complete and now - exchanges[-1].started_at < _HALF_CLOSE_SECONDS
+        )
+
+    def poll(self, now: float, *, client_closed: bool) -> float:
+        """Return how many seconds the oldest request has been waiting for a response, or 0. Call this once per second.
+
+        The wait is measured from the last poll at which the request was incomplete, because a long upload does not mean
+        that the server hangs.
+
+        Args:
+            client_closed: Whether the client has closed its direction, other than right after a request (see
+                `just_sent_request`). It may still be reading, so its requests count as failed only if nothing changes
+                before the next poll.
+        """
+        timer = self._pipes.opaque_tracker
+        if (
+            timer is not None
+            and not self.non_http_counter
+            and (self._requests.count or not self._stats.current_second.service_speaks_first)
+        ):
+            self._stats.current_second.service_speaks_first = (
+                False  # The server used to speak first, but now serves HTTP.
+            )
+            timer = self._pipes.opaque_tracker = None
+        if timer is not None:
+            return timer.poll(now, client_closed=client_closed)
+        exchanges = self.delivering or self._exchanges
+        protocol_filter = self._filter
+        if not (exchanges or protocol_filter) or self._abandoned:
+            return 0.0
+        if not client_closed and exchanges and exchanges is self._exchanges and not exchanges[0].request_complete:
+            self._last_upload_poll = now
+            return 0.0
+        waiting_since = max(exchanges[0].started_at, self._last_upload_poll) if exchanges else 0.0
+        if protocol_filter is not None:
+            waiting_since = protocol_filter.waiting_since(client_closed=client_closed)
+        if client_closed and waiting_since != NEVER:
+            progress = (waiting_since, len(self._exchanges), getattr(self._responses.body, "remaining", None))
+            if progress == self._progress_at_last_poll:
+                self._abandon_exchanges()
+            self._progress_at_last_poll = progress
+        response_started = exchanges is self._exchanges and (not exchanges or exchanges[0].status > 0)
+        excluded = bool(exchanges) and exchanges[0].observer is not None and exchanges[0].observer.excluded_from_stats
+        if self._abandoned or excluded or waiting_since == NEVER or (response_started and protocol_filter is None):
+            return 0.0
+        return now - waiting_since
+
+    def _record_incomplete(self, exchange: Exchange) -> None:
+        """Record an unfinished exchange as failed, unless it is an event stream, which ends when its client closes."""
+        if self.client_closed_at and exchange.response is not None and is_event_stream(exchange.response):
+            self._record_outcome(exchange, exchange.status, self.client_closed_at - exchange.started_at)
+        else:
+            self._record_outcome(exchange, 0, 0.0)
+
+    def _abandon_exchanges(self) -> None:
+        """Record all open exchanges as incomplete, because the client has gone."""
+        for exchange in (*self.delivering, *self._exchanges):
+            self._record_incomplete(exchange)
+        if self._filter is not None:
+            self._filter.on_close()
+        self._abandoned = True
+
+    # ---- Other protocols
+
+    def _observe_non_http(self, direction: int, data: bytes, now: float) -> None:
+        """Pass data that is relayed unchanged to the protocol filter or, if there is none, to the exchange timer."""
+        if not data:
+            return
+        if self._filter is not None:
+            self._filter.observe(direction, data, now)
+            self._drop_failed_filter()
+        elif direction == DOWNSTREAM:
+            self._pipes.record_response_data(data, now)
+        elif self._pipes.opaque_tracker is not None:
+            self._pipes.opaque_tracker.on_client_data(data, now)
+
+    def _drop_failed_filter(self) -> None:
+        """Remove the protocol filter if it can no longer parse the connection, which then becomes opaque."""
+        if self._filter is not None and self._filter.unparsable:
+            if isinstance(self._filter, RequestResponseFilter):
+                self.add_protocol_note(self._filter.protocol, self._filter.unparsable_counter)
+            self._filter = None
+
+    def _switch_protocols(self, fragment: MessageFragment) -> bytes:
+        """Handle an accepted upgrade or CONNECT, and return the bytes that the client has sent in the new protocol."""
+        client_data = self._stop_parsing_http(DOWNSTREAM, b"")
+        self._pipes.opaque_tracker = None
+        if fragment.exchange is not None and is_websocket_upgrade(fragment.exchange):
+            self.non_http_counter = "skipped_websock"
+            self._filter = WebSocketFilter(fragment.exchange, self._pipes)
+            self._stats.current_second.record_upgrade("websocket")
+        return client_data
+
+    def _stop_parsing_http(self, direction: int, data: bytes) -> bytes:
+        """Stop parsing HTTP/1.1, detect the actual protocol, and return the client's buffered bytes.
+
+        Args:
+            data: The first bytes that are not HTTP/1.1.
+        """
+        client_data = self._requests.buffer
+        before_first_request = self._requests.count == 0
+        oldest_request_time = self._exchanges[0].started_at if self._exchanges else 0.0
+        self.non_http_counter = SKIPPED_NOT_HTTP
+        if before_first_request:
+            self.non_http_counter, self._filter = detect_protocol(
+                direction, data, client_data, self._pipes, self._stats
+            )
+        if self.non_http_counter == SKIPPED_NOT_HTTP:
+            self.unparsed_counter = self._requests.unparsable_counter or (
+                "" if before_first_request else self._responses.unparsable_counter
+            )
+        if self._pipes.command_timer is not None:
+            self._pipes.command_timer.counts = self._stats.current_second
+        self._requests.unparsable = self._responses.unparsable = True
+        self._requests.paused = False
+        self._requests.buffer = self._responses.buffer = b""
+        self._flushed_bytes = [0, 0]
+        self._exchanges.clear()
+        if isinstance(self._filter, Http2Filter):
+            self._pipes.opaque_tracker = None
+        elif self._pipes.opaque_tracker is None:
+            self._pipes.opaque_tracker = timer = OpaqueExchangeTimer(
+                self._stats.current_second, tls=self.non_http_counter == SKIPPED_TLS
+            )
+            self._stats.current_second.service_speaks_first |= (
+                before_first_request and direction == DOWNSTREAM and not client_data
+            )
+            if oldest_request_time:
+                timer.on_client_data(b"", oldest_request_time)
+        self.pending_replies = 0
+        return client_data

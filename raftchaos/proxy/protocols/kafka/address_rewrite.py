@@ -1,0 +1,181 @@
+"""Rewriting of the broker addresses in Kafka responses.
+
+Metadata, FindCoordinator and DescribeCluster responses list brokers near their start. Produce and Fetch responses may
+list new leaders in a tagged field at their very end (KIP-951). A large response therefore never has to be buffered
+completely. ApiVersions responses are limited to the versions that the proxy can decode.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.proxy.protocols.address_rewrite import AddressMapper, AddressRewriter
+from raftchaos.proxy.protocols.kafka import messages as kafka
+from raftchaos.proxy.protocols.kafka.codec import (
+    FieldDecoder,
+    FieldValues,
+    FrameSplitter,
+    encode_fields,
+    encode_varint,
+    splice_frame,
+)
+from raftchaos.proxy.protocols.kafka.messages import RequestHeader
+from raftchaos.proxy.protocols.request_response import ProtocolError
+
+_PREFIX_BYTES: Final = 64 * 1024  # Enough for the addresses of 500 brokers.
+_TAIL_BYTES: Final = 4 * 1024  # Enough for 30 new leaders in one response.
+_PREFIX_APIS: Final = (kafka.METADATA, kafka.FIND_COORDINATOR, kafka.DESCRIBE_CLUSTER, kafka.API_VERSIONS)
+_TAIL_API_MIN_VERSIONS: Final = {kafka.PRODUCE.key: 10, kafka.FETCH.key: 16}
+_MIN_VERSIONS: Final = {**{api.key: 0 for api in _PREFIX_APIS}, **_TAIL_API_MIN_VERSIONS}
+_NODE_ENDPOINTS_START: Final = re.compile(
+    rb"\x01\x00(?=([\x0d-\x7f]|[\x80-\xff].)[\x02-\x7f][\x00-\x7f]...[\x02-\xff])", re.DOTALL
+)
+"""The start of the NodeEndpoints tagged field.
+
+It consists of the field count 1, the tag 0, the field's size (captured), the number of brokers, and the first broker's
+ID and host length.
+"""
+_UNKNOWN_TAG: Final = b"\x7f"  # Clients ignore a field with this tag.
+_MAX_PENDING_RESPONSES_FACTOR: Final = 16  # Parsing stops beyond this multiple of `limits.PROXY_PIPELINE`.
+_NO_VERSION: Final = 99  # Higher than any real version.
+
+
+class KafkaAddressRewriter(AddressRewriter):
+    """Rewrites the addresses on one connection to a broker."""
+
+    def __init__(self, map_address: AddressMapper, report_problem: Callable[[str], None]) -> None:
+        super().__init__(map_address, report_problem)
+        self._request_frames: FrameSplitter | None = FrameSplitter(lambda prefix, size: kafka.INSPECTED_BYTES)
+        self._response_frames: FrameSplitter | None = FrameSplitter(
+            lambda prefix, size: _PREFIX_BYTES if prefix[4:] in self._pending else 0
+        )
+        # The requests whose responses may contain addresses, by encoded correlation ID.
+        self._pending: dict[bytes, RequestHeader] = {}
+        self._watching_tail = False  # Whether the end of the current response may contain addresses.
+
+    def on_client_data(self, data: bytes) -> None:
+        if self._request_frames is None:
+            return
+        try:
+            for fragment, is_first in self._request_frames.feed(data):
+                request = kafka.parse_request_header(fragment) if is_first else None
+                if (
+                    request is not None
+                    and request.expects_response
+                    and request.version >= _MIN_VERSIONS.get(request.key, _NO_VERSION)
+                ):
+                    self._pending[fragment[8:12]] = request
+            if len(self._pending) > _MAX_PENDING_RESPONSES_FACTOR * limits.MAX_PIPELINED_REQUESTS:
+                raise ProtocolError
+        except ProtocolError:
+            self._request_frames = None
+            self.report_problem("a client sent data that is not a Kafka request: it may learn the real addresses")
+
+    def on_server_data(self, data: bytes) -> bytes:
+        splitter = self._response_frames
+        if splitter is None:
+            return data
+        output = []
+        received = splitter.buffer + data
+        consumed = 0
+        try:
+            for fragment, is_first in splitter.feed(data):
+                consumed += len(fragment)
+                request = self._pending.pop(fragment[4:8], None) if is_first else None
+                if request is not None and request.key not in _TAIL_API_MIN_VERSIONS:
+                    output.append(self._rewrite_prefix(request, fragment))
+                elif request is not None and not splitter.remaining_bytes:
+                    output.append(self._rewrite_node_endpoints(fragment))
+                else:
+                    self._watching_tail = request is not None or (self._watching_tail and not is_first)
+                    output.append(
+                        self._hide_node_endpoints(fragment, splitter.remaining_bytes)
+                        if self._watching_tail
+                        else fragment
+                    )
+        except ProtocolError:
+            self._response_frames = None
+            self.report_problem(
+                "a broker sent data that is not a Kafka response: its client may learn the real addresses"
+            )
+            output.append(received[consumed:])
+        return b"".join(output)
+
+    def flush(self) -> bytes:
+        return super().flush() + (self._response_frames.buffer if self._response_frames is not None else b"")
+
+    def _rewrite_prefix(self, request: RequestHeader, fragment: bytes) -> bytes:
+        """Rewrite the addresses, or limit the API versions, in the first fragment of a response."""
+        api = request.api
+        if api is kafka.API_VERSIONS and fragment[8:10] != b"\0\0":
+            # An error is encoded in a different version, and the client will retry.
+            return fragment
+        try:
+            if api is None:
+                raise ProtocolError
+            message = request.read_response(fragment, api.response_prefix_schema or api.response_schema)
+        except ProtocolError:
+            name = kafka.APIS[request.key].name
+            self.report_problem(
+                f"a response to {name}, version {request.version}, cannot be read: clients may bypass the proxy"
+            )
+            return fragment
+        fields = message.fields
+        # Clients must not pick a version that the proxy cannot decode.
+        for offered in fields.get("apis") or ():
+            if (known_api := kafka.APIS.get(offered["key"])) is not None and known_api.max_version >= offered["oldest"]:
+                offered["newest"] = min(offered["newest"], known_api.max_version)
+        self._map_brokers(fields.get("brokers") or fields.get("groups") or ([fields] if "host" in fields else []))
+        return message.encode()
+
+    def _map_brokers(self, brokers: list[FieldValues]) -> None:
+        """Replace the brokers' addresses in the order of their IDs, so that the second broker gets the proxy NAME-2."""
+        for broker in sorted(brokers, key=lambda entry: entry["node"]):
+            if broker["host"] and broker["port"] > 0:
+                host, broker["port"] = self.map_address((broker["host"].decode("latin-1"), broker["port"]))
+                broker["host"] = host.encode("latin-1")
+
+    def _rewrite_node_endpoints(self, frame: bytes) -> bytes:
+        """Rewrite the addresses of new leaders in a complete Produce or Fetch response."""
+        if (endpoints := _find_node_endpoints(frame)) is None:
+            return frame
+        tag_offset, fields = endpoints
+        self._map_brokers(fields["brokers"])
+        encoded = encode_fields(kafka.ENDPOINTS, fields, 0, True)
+        return splice_frame(frame, tag_offset + 1, len(frame), encode_varint(len(encoded)) + encoded)
+
+    def _hide_node_endpoints(self, fragment: bytes, remaining_bytes: int) -> bytes:
+        """Hold back the tail of a large response, and hide any new leaders in it behind an unknown tag.
+
+        The client has already received the size of the response, so the addresses cannot be replaced. Without them, it
+        sends a Metadata request.
+        """
+        tail_start = max(0, len(fragment) + remaining_bytes - _TAIL_BYTES)
+        self.buffer += fragment[tail_start:]
+        if remaining_bytes:
+            return fragment[:tail_start]
+        tail = super().flush()
+        if (endpoints := _find_node_endpoints(tail)) is not None:
+            tag_offset = endpoints[0]
+            tail = tail[:tag_offset] + _UNKNOWN_TAG + tail[tag_offset + 1 :]
+        return fragment[:tail_start] + tail
+
+
+def _find_node_endpoints(response: bytes) -> tuple[int, FieldValues] | None:
+    """Return the tag's offset and the value of the NodeEndpoints field that ends a response, or None."""
+    if response.endswith(b"\0\0\0") and (response[-4:-3] == b"\0" or response[-6:-4] != b"\0\0"):
+        return None  # This is the common ending, whose bytes cannot be a broker's port.
+    for match in _NODE_ENDPOINTS_START.finditer(response, max(0, len(response) - _TAIL_BYTES)):
+        value_start = match.end(1)
+        if match[1] == encode_varint(len(response) - value_start):
+            decoder = FieldDecoder(response, value_start, 0, True)
+            try:
+                fields = decoder.read(kafka.ENDPOINTS)
+            except ProtocolError:
+                continue
+            if decoder.offset == len(response):
+                return match.start() + 1, fields
+    return None

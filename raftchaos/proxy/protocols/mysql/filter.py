@@ -1,0 +1,198 @@
+"""The protocol filter for MySQL and MariaDB, which tracks statements and injects ERR packets.
+
+Client and server take turns: each command gets one response, and the first packet of a command has the sequence ID 0.
+An error can therefore be injected wherever a command starts. See
+https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import ClassVar, Final, NamedTuple
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
+from raftchaos.proxy.protocols.sql_names import statement_name
+
+_MAX_PARSED_BYTES: Final = 4 * 1024  # Only the start of a statement is read.
+_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the oldest one is forgotten.
+_HEADER_BYTES: Final = 4  # Three bytes of length, and the sequence ID.
+
+# Capability flags
+_CLIENT_SSL = 0x800
+_CLIENT_COMPRESS = 0x20
+_CLIENT_ZSTD_COMPRESSION_ALGORITHM = 1 << 26
+
+# Commands
+_COM_QUERY = 0x03
+_COM_STMT_PREPARE = 0x16
+_COM_STMT_EXECUTE = 0x17
+_COM_STMT_CLOSE = 0x19
+
+# The first byte of a response's payload
+_OK: Final = b"\0"
+_ERR: Final = b"\xff"
+
+_ER_LOCK_DEADLOCK: Final = (1213).to_bytes(2, "little")
+_ROLLBACK_PACKET: Final = b"\x09\0\0\0\x03ROLLBACK"
+
+
+class ClientPacket(NamedTuple):
+    """The start of a packet from the client."""
+
+    sequence_id: int
+    """The sequence ID, which is 0 for the first packet of a command."""
+    payload: bytes
+
+
+class PacketReader:
+    """Splits a client's byte stream into packet fragments."""
+
+    __slots__ = ("buffer", "remaining_bytes")
+
+    def __init__(self) -> None:
+        self.buffer = b""
+        self.remaining_bytes = 0
+        """The number of bytes that are missing from the current packet."""
+
+    def feed(self, data: bytes) -> Iterator[RequestFragment]:
+        data = self.buffer + data
+        self.buffer = b""
+        offset = 0
+        while offset < len(data):
+            start = offset
+            packet = None
+            if not self.remaining_bytes:
+                size = _HEADER_BYTES + int.from_bytes(data[offset : offset + 3], "little")
+                parsed_end = offset + min(size, _HEADER_BYTES + _MAX_PARSED_BYTES)
+                if len(data) < parsed_end:
+                    break
+                packet = ClientPacket(data[offset + 3], data[offset + _HEADER_BYTES : parsed_end])
+                self.remaining_bytes = size
+            consumed = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed
+            offset += consumed
+            yield RequestFragment(data[start:offset], packet)
+        self.buffer = data[offset:]
+
+
+class MySqlFilter(RequestResponseFilter):
+    """Tracks the login, commands and prepared statements of one MySQL connection."""
+
+    __slots__ = (
+        "_awaits_login_result",
+        "_handshake_response_seen",
+        "_packet_reader",
+        "_pending_prepare",
+        "_prepared_statements",
+        "_replacement_response",
+    )
+
+    protocol: ClassVar[str] = "mysql"
+
+    def __init__(self, pipes: Pipeline) -> None:
+        self._packet_reader = PacketReader()
+        super().__init__(pipes, self._packet_reader)
+        self._handshake_response_seen = False
+        self._awaits_login_result = False
+        self._pending_prepare: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
+        self._prepared_statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
+        self._replacement_response: bytes | None = None  # Sent in place of the server's next response.
+
+    @property
+    def has_pending_work(self) -> bool:
+        return super().has_pending_work or self._replacement_response is not None
+
+    def skippable_bytes(self, direction: int) -> int:
+        return self._packet_reader.remaining_bytes - 1 if direction == UPSTREAM else 0
+
+    def on_skipped(self, direction: int, count: int) -> None:
+        self._packet_reader.remaining_bytes -= count
+
+    def parse_passively(self, direction: int, data: bytes) -> None:
+        if direction == UPSTREAM:
+            reader = self._packet_reader
+            size = len(data) - _HEADER_BYTES
+            # Most reads are exactly one short COM_QUERY, which does not need the packet reader.
+            is_single_query = size < _MAX_PARSED_BYTES and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"
+            if is_single_query and self._handshake_response_seen and not (reader.remaining_bytes or reader.buffer):
+                self.command_timer.on_request(statement_name(data[5:], mysql=True))
+            else:
+                self.observe_requests(data)
+            return
+        self._awaits_login_result = self._awaits_login_result and data[4:5] != _OK
+        if self.command_timer.pending:
+            # Rows are not parsed, so a command is timed until the first byte of its response.
+            self.command_timer.on_response(failed=self._replacement_response is not None or data[4:5] == _ERR)
+        if self._pending_prepare is not None:
+            self._on_prepare_response(data)
+
+    def _on_prepare_response(self, data: bytes) -> None:
+        """Remember the statement's ID if the response is COM_STMT_PREPARE_OK, a zero followed by that ID."""
+        sql = self._pending_prepare
+        self._pending_prepare = None
+        if sql is not None and len(data) >= 9 and data[4] == 0:
+            self._prepared_statements[data[5:9]] = sql
+            if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
+                del self._prepared_statements[next(iter(self._prepared_statements))]
+
+    def on_request_forwarded(self, request: ClientPacket) -> None:
+        if not self._handshake_response_seen:
+            self._handshake_response_seen = True
+            if unsupported_flags := int.from_bytes(request.payload[:4], "little") & (
+                _CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM
+            ):
+                raise ProtocolError("unread_tls" if unsupported_flags & _CLIENT_SSL else "unread_compressed")
+            self._awaits_login_result = True
+        elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
+            self._prepared_statements.pop(request.payload[1:5], None)
+        elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_PREPARE]):
+            self._pending_prepare = request.payload[1:]
+        elif sql := self._executed_sql(request):
+            self.command_timer.on_request(statement_name(sql, mysql=True))
+
+    def _executed_sql(self, request: ClientPacket) -> bytes:
+        """Return the start of the statement that the packet executes, or b"" if there is none or it is unknown."""
+        if request.sequence_id or not self._handshake_response_seen or not request.payload:
+            return b""
+        if request.payload[0] == _COM_STMT_EXECUTE:
+            return self._prepared_statements.get(request.payload[1:5], b"")
+        return request.payload[1:] if request.payload[0] == _COM_QUERY else b""
+
+    def intercept_request(self, request: ClientPacket, now: float, out: list[Command]) -> bytes | None:
+        sql = self._executed_sql(request)
+        statement = sql.decode(errors="replace")
+        if (
+            request.payload[:1] == bytes([_COM_QUERY])
+            and sql
+            and (replacement_sql := self.injected_state(statement)) is not None
+        ):
+            self.on_request_forwarded(request)
+            return (1 + len(replacement_sql)).to_bytes(3, "little") + bytes([0, _COM_QUERY]) + bytes(replacement_sql)
+        if not sql or (error := self.injected_error(statement)) is None:
+            return None
+        self.command_timer.on_request(statement_name(sql, mysql=True))
+        if error[5:7] == _ER_LOCK_DEADLOCK:
+            # A deadlock rolls back the transaction, so the server has to do that as well.
+            self._replacement_response = error
+            return _ROLLBACK_PACKET
+        self.command_timer.on_response(failed=True)
+        self.pipes.emit(DOWNSTREAM, None, error, now, out)
+        return b""
+
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        # A login is rejected only after the server has accepted it, since servers block hosts that abort too many.
+        if self._awaits_login_result and data[4:5] == _OK and (error := self.injected_error("")) is not None:
+            self._replacement_response = error[:3] + data[3:4] + error[4:]  # Keep the server's sequence ID.
+            self.close_mode = CloseMode.CLOSE
+        self.parse_passively(DOWNSTREAM, data)
+        replacement = self._replacement_response
+        self._replacement_response = None
+        self.forward(DOWNSTREAM, data if replacement is None else replacement, now, out, length=len(data))
+
+
+def error_packet(error_code: int, sql_state: str, message: str) -> bytes:
+    """Return an ERR packet with sequence ID 1, as the first packet of a response."""
+    body = _ERR + error_code.to_bytes(2, "little") + f"#{sql_state}{message}".encode()
+    return len(body).to_bytes(3, "little") + b"\1" + body

@@ -1,0 +1,193 @@
+"""Incremental parsers and encoders for version 3 of PostgreSQL's frontend/backend protocol.
+
+The parsers find message boundaries, and read only the start of a client's statements and the server's errors. See
+https://www.postgresql.org/docs/current/protocol-message-formats.html.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
+
+_MAX_PARSED_BYTES: Final = 4 * 1024
+"""The number of bytes that are read of a message, which covers the start of its statement."""
+_MAX_MESSAGE_BYTES: Final = 1 << 30
+_MAX_BUFFERED_ERROR_BYTES: Final = 64 * 1024
+_FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
+_TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # The untyped first messages, Query, Parse and Bind
+_ERROR_RESPONSE_TYPE: Final = ord("E")
+_LENGTH_BYTES: Final = 4
+_HEADER_BYTES: Final = 5  # The type and the length, which includes itself but not the type.
+_BACKEND_TYPES: Final = b"123ACDEGHIKNRSTVWZcdnstv"
+READY_FOR_QUERY_HEADER: Final = b"Z\0\0\0\5"
+"""A ReadyForQuery message without its last byte, the transaction status."""
+
+
+class FrontendMessage(NamedTuple):
+    """The start of a message from the client."""
+
+    kind: bytes
+    """The type byte, or b"" for the messages that open a connection, which have none."""
+    body: bytes
+    """The start of the body. It may be empty for types whose body is not needed."""
+
+
+class FrontendReader:
+    """Splits a client's byte stream into message fragments."""
+
+    __slots__ = ("_awaits_startup", "buffer", "remaining_bytes")
+
+    def __init__(self) -> None:
+        self._awaits_startup = True
+        self.buffer = b""
+        """The incomplete start of a message."""
+        self.remaining_bytes = 0
+        """The number of bytes that are missing from the current message."""
+
+    def read_complete_messages(self, data: bytes) -> list[tuple[bytes, bytes]] | None:
+        """Return the type and body of each relevant message, or None unless `data` is a series of complete messages.
+
+        This shortcut is three times as fast as `feed`.
+        """
+        if self._awaits_startup or self.remaining_bytes or self.buffer:
+            return None
+        offset = 0
+        size = len(data)
+        messages = []
+        while offset + _HEADER_BYTES <= size:
+            body_start = offset + _HEADER_BYTES
+            end = offset + 1 + int.from_bytes(data[offset + 1 : body_start], "big")
+            if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData do not affect the filter.
+                body_end = end if end - offset < _MAX_PARSED_BYTES else offset + _MAX_PARSED_BYTES
+                messages.append((data[offset : offset + 1], data[body_start:body_end]))
+            offset = end
+        return messages if offset == size else None
+
+    def feed(self, data: bytes) -> Iterator[RequestFragment]:
+        """Yield the fragments of `data`, or raise `ProtocolError` if it is malformed."""
+        data = self.buffer + data
+        self.buffer = b""
+        offset = 0
+        while offset < len(data):
+            start = offset
+            message = None
+            if not self.remaining_bytes:
+                header_size = _LENGTH_BYTES if self._awaits_startup else _HEADER_BYTES
+                kind = b"" if self._awaits_startup else data[offset : offset + 1]
+                size = 0
+                if len(data) >= offset + header_size:
+                    size = len(kind) + _read_length(data, offset + len(kind))
+                if kind not in _FRONTEND_TYPES:
+                    raise ProtocolError
+                needed = min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
+                if not size or len(data) < offset + needed:
+                    break
+                message = FrontendMessage(kind, data[offset + header_size : offset + needed])
+                self._awaits_startup = self._awaits_startup and not is_startup_message(message)
+                self.remaining_bytes = size
+            consumed = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed
+            offset += consumed
+            yield RequestFragment(data[start:offset], message)
+        self.buffer = data[offset:]
+
+
+class BackendFragment(NamedTuple):
+    """Consecutive bytes from the server."""
+
+    data: bytes
+    is_error: bool
+    """Whether the bytes are exactly one ErrorResponse. Other fragments contain none, unless it is oversized."""
+
+
+class BackendReader:
+    """Splits a server's byte stream into complete errors and everything else, which is not buffered."""
+
+    __slots__ = ("_remaining_bytes", "buffer")
+
+    def __init__(self) -> None:
+        self._remaining_bytes = 0
+        self.buffer = b""
+        """An incomplete message header or ErrorResponse."""
+
+    @property
+    def at_message_boundary(self) -> bool:
+        """Whether the next byte starts a message."""
+        return not (self._remaining_bytes or self.buffer)
+
+    def feed(self, data: bytes) -> Iterator[BackendFragment]:
+        """Yield the fragments of `data`, or raise `ProtocolError` if it is malformed."""
+        data = self.buffer + data
+        self.buffer = b""
+        start = offset = 0
+        while offset < len(data):
+            is_error = False
+            if not self._remaining_bytes:
+                if data[offset] not in _BACKEND_TYPES:
+                    raise ProtocolError
+                size = 1 + _read_length(data, offset + 1) if len(data) >= offset + _HEADER_BYTES else 0
+                is_error = data[offset] == _ERROR_RESPONSE_TYPE and size <= _MAX_BUFFERED_ERROR_BYTES
+                if not size or (is_error and len(data) < offset + size):
+                    break
+                self._remaining_bytes = size
+            if is_error and offset > start:
+                yield BackendFragment(data[start:offset], False)
+                start = offset
+            consumed = min(self._remaining_bytes, len(data) - offset)
+            self._remaining_bytes -= consumed
+            offset += consumed
+            if is_error:
+                yield BackendFragment(data[start:offset], True)
+                start = offset
+        if offset > start:
+            yield BackendFragment(data[start:offset], False)
+        self.buffer = data[offset:]
+
+
+def _read_length(data: bytes, offset: int) -> int:
+    length = int.from_bytes(data[offset : offset + _LENGTH_BYTES], "big")
+    if not _LENGTH_BYTES <= length <= _MAX_MESSAGE_BYTES:
+        raise ProtocolError
+    return length
+
+
+def is_startup_message(message: FrontendMessage) -> bool:
+    """Return whether this is a StartupMessage, as opposed to a request for encryption that may precede it."""
+    return message.kind == b"" and message.body[:2] == b"\0\3"
+
+
+def encode_error_response(severity: str, code: str, message: str) -> bytes:
+    """Return an ErrorResponse with the SQLSTATE `code`."""
+    return _encode_message(b"E", f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
+
+
+def encode_parameter_status(name: bytes, value: bytes) -> bytes:
+    """Return a ParameterStatus message."""
+    return _encode_message(b"S", name + b"\0" + value + b"\0")
+
+
+def encode_parse(parameter_types: bytes, sql: bytes) -> bytes:
+    """Return a Parse message for the unnamed statement. `parameter_types` must already be encoded."""
+    return _encode_message(b"P", b"\0" + sql + b"\0" + parameter_types)
+
+
+def has_complete_body(message: FrontendMessage) -> bool:
+    """Return whether the message is short enough that the reader has kept its entire body."""
+    return len(message.body) < _MAX_PARSED_BYTES
+
+
+def encode_query(sql: bytes) -> bytes:
+    """Return a Query message."""
+    return _encode_message(b"Q", sql + b"\0")
+
+
+def encode_bind(portal: bytes, statement: bytes) -> bytes:
+    """Return a Bind message for a prepared statement without parameters."""
+    zero_counts = bytes(6)  # No parameter formats, no parameters and no result formats
+    return _encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)
+
+
+def _encode_message(kind: bytes, body: bytes) -> bytes:
+    return kind + (_LENGTH_BYTES + len(body)).to_bytes(_LENGTH_BYTES, "big") + body

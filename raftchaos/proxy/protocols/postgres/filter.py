@@ -1,0 +1,311 @@
+"""The protocol filter for PostgreSQL, which makes statements fail with a chosen error.
+
+The filter does not imitate a failure, but causes a real one. It replaces the statement with an invalid one that
+contains a unique *marker*. The server quotes the marker in its ErrorResponse, and the filter exchanges that response
+for the fault's error. The server itself thus aborts the transaction, skips the rest of a pipeline and reports the
+correct transaction status. See https://www.postgresql.org/docs/current/protocol-flow.html.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import ClassVar, Final, NamedTuple
+
+from raftchaos import limits
+from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.postgres import codec as postgres_codec
+from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
+from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
+from raftchaos.proxy.protocols.sql_names import statement_name
+
+_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
+_MARKER: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")
+_ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
+_FATAL_SEVERITY: Final = b"\0VFATAL\0"
+_ERROR_SEVERITY: Final = b"\0VERROR\0C"
+_OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1  # Kept from each read, because a pattern may span two reads.
+_ERROR_SEARCH_BYTES: Final = 8 * 1024  # Errors are searched for only this far from the end of a read.
+_READY_FOR_QUERY_BYTES: Final = len(postgres_codec.READY_FOR_QUERY_HEADER) + 1
+_CONNECT_OPERATION: Final = "connect"
+
+
+class PostgresRequest(NamedTuple):
+    """The client activity that is offered to toxics: a statement, a new session, or an idle session."""
+
+    statement: str
+    """The start of the statement, or "" if there is none or it is unknown."""
+    is_startup: bool = False
+    """Whether the client is opening a session."""
+    is_idle: bool = False
+    """Whether the session is idle."""
+
+
+class PostgresFilter(RequestResponseFilter):
+    """Tracks the statements and responses of one PostgreSQL connection."""
+
+    __slots__ = (
+        "_backend_reader",
+        "_bound_name",
+        "_encryption_requested",
+        "_errors_by_marker",
+        "_frontend_reader",
+        "_marker_count",
+        "_prepared_statements",
+        "_reported_standby",
+        "_response_failed",
+        "_server_tail",
+        "_skipping_until_sync",
+    )
+
+    protocol: ClassVar[str] = "postgresql"
+
+    def __init__(self, pipes: Pipeline) -> None:
+        self._frontend_reader = FrontendReader()
+        super().__init__(pipes, self._frontend_reader)
+        self._backend_reader: BackendReader | None = None  # None while the server's messages are not parsed.
+        self._server_tail = b""  # The last few bytes from the server.
+        self._encryption_requested = False  # If set, the server's next byte accepts or declines encryption.
+        # The SQL text and short name of each prepared statement, least recently used first.
+        self._prepared_statements: dict[bytes, tuple[bytes, str]] = {}
+        # The short name under which the next Sync is timed. It is None after a COPY, which was timed at its own Sync.
+        self._bound_name: str | None = ""
+        self._response_failed = False  # Whether the current response contains an error.
+        self._errors_by_marker: dict[int, bytes] = {}  # The errors to send in place of those that quote a marker.
+        self._marker_count = 0
+        self._reported_standby = False  # Whether the filter has reported the server as a hot standby.
+        # Whether the server discards messages until the next Sync, because of an error.
+        self._skipping_until_sync = False
+
+    @property
+    def has_pending_work(self) -> bool:
+        return super().has_pending_work or bool(self._errors_by_marker) or self._reported_standby
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        previous_toxics = self.toxics
+        super().set_toxics(toxics, now, out)
+        if not self.toxics:
+            if not (self._errors_by_marker or self._reported_standby):
+                self._set_backend_parsing(now, out, enabled=False)
+        elif self._backend_reader is None and self._server_is_ready:
+            self._set_backend_parsing(now, out, enabled=True)
+        for toxic in self.toxics:
+            if (
+                toxic not in previous_toxics
+                and self._server_is_ready
+                and (error := toxic.refuse(PostgresRequest("", is_idle=True))) is not None
+            ):
+                self._send_error(error, now, out)
+
+    def skippable_bytes(self, direction: int) -> int:
+        return self._frontend_reader.remaining_bytes - 1 if direction == UPSTREAM else 0
+
+    def on_skipped(self, direction: int, count: int) -> None:
+        self._frontend_reader.remaining_bytes -= count
+
+    @property
+    def _server_is_ready(self) -> bool:
+        """Whether the server's last message was ReadyForQuery, so that its next byte starts a message."""
+        return self._server_tail[-_READY_FOR_QUERY_BYTES:-1] == postgres_codec.READY_FOR_QUERY_HEADER
+
+    def unsent_bytes(self, direction: int) -> bytes:
+        if direction == DOWNSTREAM:
+            return b"" if self._backend_reader is None else self._backend_reader.buffer
+        return super().unsent_bytes(direction)
+
+    def _set_backend_parsing(self, now: float, out: list[Command], *, enabled: bool) -> None:
+        """Start or stop parsing the server's messages, and relay any bytes that were buffered."""
+        buffered = b"" if self._backend_reader is None else self._backend_reader.buffer
+        self._backend_reader = BackendReader() if enabled else None
+        self.pipes.emit(DOWNSTREAM, None, buffered, now, out)
+
+    # ---- Tracking
+
+    def parse_passively(self, direction: int, data: bytes) -> None:
+        if direction == DOWNSTREAM:
+            self._track_responses(data)
+        elif (messages := self._frontend_reader.read_complete_messages(data)) is not None:
+            for kind, body in messages:
+                self._track_message(kind, body)
+        else:
+            self.observe_requests(data)
+
+    def _track_responses(self, data: bytes) -> None:
+        """Find the ends of responses and their errors by searching the server's data, without parsing it."""
+        if self._encryption_requested:
+            self._encryption_requested = False
+            if data[:1] in (b"S", b"G"):
+                raise ProtocolError("unread_tls")
+        previous_tail = self._server_tail
+        self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
+        if len(self.command_timer.pending) > 1:  # In a pipeline, responses can end anywhere in the data.
+            *responses, remainder = (previous_tail + data).split(postgres_codec.READY_FOR_QUERY_HEADER)
+            # Already counted with the previous read.
+            del responses[: previous_tail[:-1].count(postgres_codec.READY_FOR_QUERY_HEADER)]
+            if responses and not remainder:  # The status byte of the last ReadyForQuery is missing.
+                remainder = responses.pop()
+            for response in responses:
+                self._on_response_complete(failed=_ERROR_SEVERITY in response)
+            self._response_failed = self._response_failed or _ERROR_SEVERITY in remainder
+            return
+        self._response_failed = self._response_failed or _ERROR_SEVERITY in previous_tail + data[-_ERROR_SEARCH_BYTES:]
+        if self._server_is_ready:
+            self._on_response_complete(failed=False)
+
+    def _on_response_complete(self, *, failed: bool) -> None:
+        self.command_timer.on_response(failed=failed or self._response_failed)
+        self._response_failed = False
+
+    def on_request_forwarded(self, request: FrontendMessage) -> None:
+        if request.kind:
+            self._track_message(*request)
+        elif postgres_codec.is_startup_message(request):
+            self.command_timer.on_request(_CONNECT_OPERATION)
+        else:
+            self._encryption_requested = True
+
+    def _track_message(self, kind: bytes, body: bytes) -> None:
+        """Update the prepared statements and the timer for a message from the client.
+
+        Each Query and each Sync gets one response. All statements before a Sync therefore count as one operation, under
+        the name of the last.
+        """
+        if kind == b"B":  # Bind
+            key = body.split(b"\0", 2)[1] if b"\0" in body else b""
+            if (prepared := self._prepared_statements.pop(key, None)) is not None:
+                self._prepared_statements[key] = prepared
+            self._bound_name = OTHER_OPERATIONS if prepared is None else prepared[1]
+        elif kind == b"S":  # Sync
+            if self._bound_name is not None:
+                self.command_timer.on_request(self._bound_name)
+            self._bound_name = ""
+        elif kind == b"P":  # Parse
+            key, _, remainder = body.partition(b"\0")
+            sql = remainder.partition(b"\0")[0]
+            self._prepared_statements[key] = sql, statement_name(sql)
+            if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
+                del self._prepared_statements[next(iter(self._prepared_statements))]
+        elif kind in b"QF":  # Query or FunctionCall
+            self.command_timer.on_request(statement_name(body) if kind == b"Q" else "")
+            self._bound_name = ""
+        elif kind in b"cf":  # CopyDone or CopyFail
+            self._bound_name = None
+
+    # ---- Fault injection
+
+    def intercept_request(self, request: FrontendMessage, now: float, out: list[Command]) -> bytes | None:
+        portal = b""
+        self._skipping_until_sync = self._skipping_until_sync and request.kind not in (b"S", b"Q")
+        if postgres_codec.is_startup_message(request):
+            if (error := self.injected_error(PostgresRequest("", is_startup=True))) is not None:
+                self.command_timer.on_request(_CONNECT_OPERATION)
+                self.command_timer.on_response(failed=True)
+                self._send_error(error, now, out)
+                return b""
+            if self.toxics and self._backend_reader is None:
+                self._backend_reader = BackendReader()  # The server has not sent any message yet.
+            return None
+        if (replacement := self._rewrite_state_query(request)) is not None:
+            self._track_message(*request)
+            return replacement
+        if request.kind == b"Q":
+            sql = request.body.partition(b"\0")[0]
+        elif request.kind == b"B":
+            portal, _, remainder = request.body.partition(b"\0")
+            sql = self._prepared_statements.get(remainder.partition(b"\0")[0], (b"", ""))[0]
+        else:
+            return None
+        if (
+            self._backend_reader is None
+            or self._skipping_until_sync
+            or len(self._errors_by_marker)
+            >= limits.MAX_PIPELINED_REQUESTS  # Skipped statements never return their marker.
+            or not sql
+            # Unlike a failed COMMIT, this would leave the transaction open.
+            or (request.kind == b"B" and statement_name(sql) == "commit")
+            or (error := self.injected_error(PostgresRequest(sql.decode(errors="replace")))) is None
+        ):
+            return None
+        self._skipping_until_sync = request.kind == b"B"
+        self._track_message(*request)
+        self._marker_count += 1
+        self._errors_by_marker[self._marker_count] = error
+        marker = b"raftchaos_fault_%d" % self._marker_count
+        if statement_name(sql) == "commit":
+            # A failed COMMIT ends the transaction, so the replacement has to roll it back.
+            return postgres_codec.encode_query(b"ROLLBACK; SELECT %s_commit" % marker)
+        return (
+            postgres_codec.encode_query(marker) if request.kind == b"Q" else postgres_codec.encode_bind(portal, marker)
+        )
+
+    def _rewrite_state_query(self, request: FrontendMessage) -> bytes | None:
+        """Return the message to send in place of a query about the server's state, or None to keep the query.
+
+        A named prepared statement is never replaced, because it would keep its false result after the fault.
+        """
+        if request.kind not in (b"Q", b"P") or not postgres_codec.has_complete_body(request):
+            return None
+        if request.kind == b"P" and not request.body.startswith(b"\0"):
+            return None
+        # A Parse begins with the statement's name, here empty.
+        sql_start = 1 if request.kind == b"P" else 0
+        sql, _, parameter_types = request.body[sql_start:].partition(b"\0")
+        if not sql.isascii() or (replacement_sql := self.injected_state(PostgresRequest(sql.decode()))) is None:
+            return None
+        return (
+            postgres_codec.encode_query(replacement_sql)
+            if request.kind == b"Q"
+            else postgres_codec.encode_parse(parameter_types, replacement_sql)
+        )
+
+    def _toggle_standby(self) -> bytes:
+        """Toggle the reported role, and return the ParameterStatus that announces it before a ReadyForQuery."""
+        self._reported_standby = not self._reported_standby
+        return postgres_codec.encode_parameter_status(b"in_hot_standby", b"on" if self._reported_standby else b"off")
+
+    def _should_report_standby(self) -> bool:
+        return self.injected_state(PostgresRequest("", is_idle=True)) is not None
+
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        self._track_responses(data)
+        if self._backend_reader is None:
+            self.forward(DOWNSTREAM, data, now, out)
+            if self._server_is_ready and self.toxics:
+                self._backend_reader = BackendReader()
+            return
+        if (
+            len(data) >= _READY_FOR_QUERY_BYTES
+            and self._server_is_ready
+            and self._reported_standby != self._should_report_standby()
+        ):
+            self._forward_replacing_errors(self._backend_reader, data[:-_READY_FOR_QUERY_BYTES], now, out)
+            self.pipes.emit(
+                DOWNSTREAM, None, self._toggle_standby() if self._backend_reader.at_message_boundary else b"", now, out
+            )
+            data = data[-_READY_FOR_QUERY_BYTES:]
+        self._forward_replacing_errors(self._backend_reader, data, now, out)
+        if not (self._errors_by_marker or self.toxics or self._reported_standby):
+            self._set_backend_parsing(now, out, enabled=False)
+
+    def _forward_replacing_errors(self, reader: BackendReader, data: bytes, now: float, out: list[Command]) -> None:
+        """Forward the server's data, replacing each error that quotes a marker with the fault's error."""
+        fragments = list(reader.feed(data))
+        markers = [_MARKER.search(fragment.data) if fragment.is_error else None for fragment in fragments]
+        for fragment, marker, next_marker in zip(fragments, markers, [*markers[1:], None], strict=False):
+            output = fragment.data
+            if next_marker and next_marker[2]:
+                # The client must not see the result of the ROLLBACK that replaced its COMMIT.
+                output = output.removesuffix(_ROLLBACK_COMPLETE)
+            error = self._errors_by_marker.pop(int(marker[1]), None) if marker else None
+            self.forward(DOWNSTREAM, output if error is None else b"", now, out, length=len(fragment.data))
+            if error is not None:
+                self._send_error(error, now, out)
+
+    def _send_error(self, error: bytes, now: float, out: list[Command]) -> None:
+        """Send an error to the client, and close the connection if the error is fatal."""
+        self.pipes.emit(DOWNSTREAM, None, error, now, out)
+        if _FATAL_SEVERITY in error:
+            self.close_mode = CloseMode.CLOSE

@@ -1,0 +1,288 @@
+"""Rewriting of the server addresses that Redis Cluster nodes and Redis Sentinel announce.
+
+A value that an application has stored may look like an address. The rewriter therefore pairs replies with commands, and
+changes only the replies to *topology queries* such as CLUSTER SLOTS, as well as redirections and Sentinel events. It
+finds the addresses with regular expressions, so it needs no memory beyond the reply itself.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.proxy.protocols.address_rewrite import AddressMapper, AddressRewriter, HostPort
+from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
+from raftchaos.proxy.protocols.request_response import ProtocolError
+
+ReplyRewrite = Callable[[bytes, AddressMapper], bytes]
+
+_MAX_UNSOLICITED_BYTES: Final = 1024  # The limit on a redirection or a Sentinel event.
+_BULK_STRING: Final = rb"\$\d{1,3}\r\n([^\r]*)\r\n"
+_ADDRESS_FIELD: Final = re.compile(
+    rb"(\$\d\d?\r\n(name|ip|endpoint|hostname|port|tls-port|master-host|master-port)\r\n)(?::(\d{1,5})\r\n|%s)"
+    % _BULK_STRING
+)
+"""Groups: the encoded name, the name, and the value as an integer or as a string."""
+_ADDRESS_FIELD_GROUP: Final = re.compile(rb"(?:%s){2,8}" % _ADDRESS_FIELD.pattern)
+_SLOT_OWNER: Final = re.compile(
+    rb"(\*[34]\r\n)(?:%s|\$-1\r\n|_\r\n):(\d{1,5})\r\n(\$40\r\n\w{40}\r\n)((?:[*%%][1-9]\r\n(?:%s){1,2})?)"
+    % (_BULK_STRING, _ADDRESS_FIELD.pattern)
+)
+"""A node in CLUSTER SLOTS. Groups: the array header, the host, the port, the encoded node ID, and the metadata."""
+_TEXT_REPLY: Final = re.compile(rb"([$=])\d{1,9}\r\n([^\r]*)\r\n")
+_NODE_LINE: Final = re.compile(rb"(?m)^((?:txt:)?\w{40} )([^ @,\n]{0,255}):(\d{1,5})(@\d+)?(,[^ ,\n]+)?")
+"""A line of CLUSTER NODES. Groups: the node ID, the host, the port, the cluster bus port, and the hostname."""
+_HOST_PORT_ARRAY: Final = re.compile(rb"\*2\r\n%s\$\d\r\n(\d{1,5})\r\n" % _BULK_STRING)
+_REDIRECTION: Final = re.compile(rb"(-(?:MOVED \d+|ASK \d+|REDIRECT) )(\S*):(\d{1,5})\r\n")
+_SENTINEL_EVENT: Final = re.compile(
+    rb"([*>][34]\r\n\$[78]\r\np?message\r\n(?:\$\d+\r\n[^\r]*\r\n)?\$\d\d?\r\n([+-][a-z-]+)\r\n)" + _BULK_STRING
+)
+"""A Pub/Sub message. Groups: everything before the payload, the channel, and the payload."""
+_SWITCH_MASTER_DETAILS: Final = re.compile(rb"(\S+) (\S+) (\d{1,5}) (\S+) (\d{1,5})")
+"""Groups: the primary's name, its old host and port, and its new host and port."""
+_INSTANCE_DETAILS: Final = re.compile(rb"((?:^master|^slave|^sentinel| @) )(\S+) (\S+) (\d{1,5})\b")
+"""Groups: the instance's type, name, host and port."""
+_EMPTY_REPLY_PREFIXES: Final = (b"-", b"*0\r", b"*-1\r", b"_")  # A topology query may also get an error, or nothing.
+
+
+def _encode_bulk(text: bytes, kind: bytes = b"$") -> bytes:
+    return b"%s%d\r\n%s\r\n" % (kind, len(text), text)
+
+
+def _map_encoded_address(host: bytes, port: bytes, map_address: AddressMapper) -> tuple[bytes, bytes]:
+    new_host, new_port = map_address((host.decode("latin-1"), int(port)))
+    return new_host.encode("latin-1"), b"%d" % new_port
+
+
+def _replace_fields(data: bytes, values: dict[bytes, bytes]) -> bytes:
+    """Replace the values of the named fields, keeping their RESP types. Empty values stay empty."""
+
+    def replace_field(match: re.Match[bytes]) -> bytes:
+        value = values.get(match[2])
+        if value is None or not (match[3] or match[4]):
+            return match[0]
+        return match[1] + (b":%s\r\n" % value if match[3] else _encode_bulk(value))
+
+    return _ADDRESS_FIELD.sub(replace_field, data)
+
+
+def _rewrite_server_fields(reply: bytes, map_address: AddressMapper) -> bytes:
+    """Rewrite servers that are described by named fields, as in CLUSTER SHARDS and Sentinel's lists."""
+
+    def rewrite_server(match: re.Match[bytes]) -> bytes:
+        fields = {field[2]: field[3] or field[4] for field in _ADDRESS_FIELD.finditer(match[0])}
+        hosts = (fields.get(name) for name in (b"endpoint", b"ip", b"master-host"))
+        host = next((candidate for candidate in hosts if candidate and candidate != b"?"), b"")
+        port = fields.get(b"port") or fields.get(b"tls-port") or fields.get(b"master-port") or b""
+        if not (port.isdigit() and 0 < int(port[:6]) < 65_536):
+            return match[0]
+        new_host, new_port = _map_encoded_address(host, port[:6], map_address)
+        values = dict.fromkeys((b"ip", b"endpoint", b"hostname", b"master-host"), new_host)
+        values |= dict.fromkeys((b"port", b"tls-port", b"master-port"), new_port)
+        return _replace_fields(
+            match[0], {**values, b"name": _rewrite_instance_name(fields.get(b"name", b""), port, new_host, new_port)}
+        )
+
+    return _ADDRESS_FIELD_GROUP.sub(rewrite_server, reply)
+
+
+def _rewrite_instance_name(name: bytes, port: bytes, new_host: bytes, new_port: bytes) -> bytes:
+    """Update a name that is an address, which is how Sentinel names replicas."""
+    if not name.endswith(b":" + port):
+        return name
+    return (b"[%s]:%s" if b":" in new_host else b"%s:%s") % (new_host, new_port)
+
+
+def _rewrite_cluster_slots(reply: bytes, map_address: AddressMapper) -> bytes:
+    """Rewrite a reply to CLUSTER SLOTS."""
+
+    def rewrite_owner(match: re.Match[bytes]) -> bytes:
+        host, port = _map_encoded_address(match[2] or b"", match[3], map_address)
+        metadata = _replace_fields(match[5], {b"ip": host, b"hostname": host})
+        return b"%s%s:%s\r\n%s%s" % (match[1], _encode_bulk(host), port, match[4], metadata)
+
+    return _SLOT_OWNER.sub(rewrite_owner, reply)
+
+
+def _rewrite_cluster_nodes(reply: bytes, map_address: AddressMapper) -> bytes:
+    """Rewrite a reply to CLUSTER NODES or CLUSTER REPLICAS, which has one line for each node."""
+
+    def rewrite_node(match: re.Match[bytes]) -> bytes:
+        if not int(match[3]):  # The node has no address.
+            return match[0]
+        host, port = _map_encoded_address(match[2], match[3], map_address)
+        hostname = match[5] or b""
+        if hostname and b"=" not in hostname:
+            hostname = b"," + host
+        return b"%s%s:%s%s%s" % (match[1], host, port, match[4] or b"", hostname)
+
+    def rewrite_text(match: re.Match[bytes]) -> bytes:
+        lines, count = _NODE_LINE.subn(rewrite_node, match[2])
+        return _encode_bulk(lines, match[1]) if count else match[0]
+
+    return _TEXT_REPLY.sub(rewrite_text, reply)
+
+
+def _rewrite_primary_address(reply: bytes, map_address: AddressMapper) -> bytes:
+    """Rewrite a reply to SENTINEL GET-MASTER-ADDR-BY-NAME."""
+    match = _HOST_PORT_ARRAY.fullmatch(reply)
+    return (
+        reply
+        if match is None
+        else b"*2\r\n" + b"".join(map(_encode_bulk, _map_encoded_address(match[1], match[2], map_address)))
+    )
+
+
+def _rewrite_unsolicited(reply: bytes, map_address: AddressMapper) -> bytes:
+    """Rewrite a redirection or a Sentinel event, and return any other reply unchanged."""
+    if match := _REDIRECTION.fullmatch(reply):
+        return b"%s%s:%s\r\n" % (match[1], *_map_encoded_address(match[2], match[3], map_address))
+    if (match := _SENTINEL_EVENT.fullmatch(reply)) is None:
+        return reply
+
+    def rewrite_instance(instance: re.Match[bytes]) -> bytes:
+        host, port = _map_encoded_address(instance[3], instance[4], map_address)
+        return b"%s%s %s %s" % (instance[1], _rewrite_instance_name(instance[2], instance[4], host, port), host, port)
+
+    if match[2] == b"+switch-master" and (switch := _SWITCH_MASTER_DETAILS.fullmatch(match[3])):
+        payload = b" ".join(
+            (
+                switch[1],
+                *_map_encoded_address(switch[2], switch[3], map_address),
+                *_map_encoded_address(switch[4], switch[5], map_address),
+            )
+        )
+    else:
+        payload = _INSTANCE_DETAILS.sub(rewrite_instance, match[3])
+    return reply if payload == match[3] else match[1] + _encode_bulk(payload)
+
+
+_TOPOLOGY_QUERIES: Final[dict[tuple[str, str], ReplyRewrite]] = {
+    ("cluster", "slots"): _rewrite_cluster_slots,
+    ("cluster", "shards"): _rewrite_server_fields,
+    **{("cluster", word): _rewrite_cluster_nodes for word in ("nodes", "replicas", "slaves")},
+    **{("sentinel", f"get-{word}-addr-by-name"): _rewrite_primary_address for word in ("master", "primary")},
+    **{
+        ("sentinel", word): _rewrite_server_fields
+        for word in ("master", "masters", "primary", "primaries", "replicas", "slaves", "sentinels")
+    },
+}
+_UNPAIRED_REPLY_COMMANDS: Final = frozenset(
+    {"monitor", "sync", "psync", *(f"{kind}{un}subscribe" for kind in ("", "p", "s") for un in ("", "un"))}
+)
+"""Commands after which replies no longer pair up with commands. The same holds for CLIENT REPLY."""
+_INSPECTED_COMMANDS: Final = frozenset(
+    name.encode() for name in ("cluster", "sentinel", "client", *_UNPAIRED_REPLY_COMMANDS)
+)
+
+
+class RedisAddressRewriter(AddressRewriter):
+    """Rewrites the addresses on one connection to a cluster node or a Sentinel."""
+
+    def __init__(self, map_address: AddressMapper, report_problem: Callable[[str], None]) -> None:
+        super().__init__(map_address, report_problem)
+        self._command_reader: CommandReader | None = CommandReader()
+        self._reply_reader: ReplyReader | None = ReplyReader()
+        self._command_count = 0
+        self._reply_count = 0
+        # The topology queries that have no reply yet, each with its position among the commands.
+        self._pending_queries: deque[tuple[int, ReplyRewrite]] = deque(maxlen=limits.MAX_PIPELINED_REQUESTS)
+        # Without pairing, the first reply that has the expected form is taken as the reply to a query.
+        self._replies_are_paired = True
+        # The number of bytes of the current reply that may be buffered, or None between replies.
+        self._buffer_limit: int | None = None
+
+    def on_client_data(self, data: bytes) -> None:
+        if self._command_reader is None:
+            return
+        if (name := self._command_reader.read_single(data)) and name not in _INSPECTED_COMMANDS:
+            self._command_count += 1
+            return
+        try:
+            for fragment in self._command_reader.feed(data):
+                if fragment.request is not None:
+                    self._on_command(fragment.request)
+        except ProtocolError:
+            self._command_reader = None
+            self._replies_are_paired = False
+            self.report_problem("a client sent data that is not a Redis command: it may learn the real addresses")
+
+    def _on_command(self, command: RedisCommand) -> None:
+        words = command.name, command.argument.lower()
+        if words in _TOPOLOGY_QUERIES:
+            self._pending_queries.append((self._command_count, _TOPOLOGY_QUERIES[words]))
+        elif command.name in _UNPAIRED_REPLY_COMMANDS or words == ("client", "reply"):
+            self._replies_are_paired = False
+        if command.name:  # An empty line gets no reply.
+            self._command_count += 1
+
+    def on_server_data(self, data: bytes) -> bytes:
+        reader = self._reply_reader
+        if reader is None:
+            return data
+        if not self._pending_queries and data[:1] != b"-" and reader.is_single_reply(data):
+            self._reply_count += 1
+            return data
+        output = []
+        consumed = 0
+        try:
+            for fragment in reader.feed(data):
+                consumed += len(fragment.data)
+                output.append(
+                    self._on_reply_fragment(fragment.data, is_last=fragment.is_last, is_push=fragment.is_push)
+                )
+        except ProtocolError:
+            self._reply_reader = None
+            self.report_problem("a server sent data that is not a Redis reply: its client may learn the real addresses")
+            output += self.flush(), data[consumed:]
+        return b"".join(output)
+
+    def _on_reply_fragment(self, data: bytes, *, is_last: bool, is_push: bool) -> bytes:
+        """Return the bytes to send for a fragment. A reply that may contain addresses is buffered until it ends."""
+        if self._buffer_limit is None:
+            if self._may_answer_query() and data[:1] != b">":
+                self._buffer_limit = limits.MAX_REWRITE_BYTES
+            elif data[:1] == b"-" or (not self._replies_are_paired and data[:1] in b"*>"):
+                self._buffer_limit = _MAX_UNSOLICITED_BYTES  # The reply may be a redirection or a Sentinel event.
+            else:
+                self._buffer_limit = 0
+        if self._buffer_limit:
+            self.buffer += data
+            if len(self.buffer) > self._buffer_limit:
+                if self._buffer_limit > _MAX_UNSOLICITED_BYTES and self._replies_are_paired:
+                    self.report_problem(
+                        f"a reply has more than {self._buffer_limit} bytes: its client learns the real addresses"
+                    )
+                self._buffer_limit = 0
+                data = self.flush()
+            else:
+                data = self._rewrite_reply(self.flush()) if is_last else b""
+        if is_last:
+            self._buffer_limit = None
+            if self._replies_are_paired and not is_push and self._may_answer_query():
+                self._pending_queries.popleft()
+            if not is_push:
+                self._reply_count += 1
+        return data
+
+    def _may_answer_query(self) -> bool:
+        """Return whether the current reply may belong to the oldest pending topology query."""
+        return bool(self._pending_queries) and (
+            not self._replies_are_paired or self._pending_queries[0][0] == self._reply_count
+        )
+
+    def _rewrite_reply(self, reply: bytes) -> bytes:
+        if self._may_answer_query() and reply[:1] != b">":
+            rewrite = self._pending_queries[0][1]
+            servers: dict[HostPort, HostPort] = {}
+            # The first pass only collects the addresses.
+            rewrite(reply, lambda server: servers.setdefault(server, server))
+            if not self._replies_are_paired and (servers or reply.startswith(_EMPTY_REPLY_PREFIXES)):
+                self._pending_queries.popleft()
+            if servers:
+                # Mapping them in sorted order gives the same cluster the same ports every time.
+                return rewrite(reply, {server: self.map_address(server) for server in sorted(servers)}.__getitem__)
+        return _rewrite_unsolicited(reply, self.map_address) if len(reply) <= _MAX_UNSOLICITED_BYTES else reply

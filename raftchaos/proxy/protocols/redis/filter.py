@@ -1,0 +1,248 @@
+"""The protocol filter for Redis, which pairs replies with commands and injects error replies.
+
+A command that a fault rejects never reaches the server, and its error is sent once all earlier commands have their
+replies. Within a transaction, the consequence is the same as on a real server: EXEC fails with EXECABORT and nothing is
+executed. To achieve that, the filter sends DISCARD in place of EXEC.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable
+from functools import lru_cache
+from typing import ClassVar, Final, NamedTuple
+
+from raftchaos import limits
+from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
+from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
+
+_DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
+_EXECABORT_PREVIOUS_ERRORS: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
+_EXECABORT_PREFIX: Final = b"-EXECABORT Transaction discarded because of: "
+_MAX_QUEUED_COMMANDS: Final = 100
+"""The number of queued commands that are remembered, so that a fault that starts mid-transaction can reject them."""
+_MAX_REWRITTEN_REPLY_BYTES: Final = 256 * 1024
+"""The limit on a reply about the server's state that a fault rewrites. A reply to INFO has about 5 KB."""
+_MAX_NAME_LENGTH: Final = 33
+"""One more than the longest valid command name, so that a truncated name stays invalid."""
+_MAX_ARGUMENT_LENGTH: Final = 1024
+_ERROR_TYPE: Final = ord("-")
+_TRANSACTION_END_COMMANDS: Final = ("exec", "discard", "reset")
+_SUBSCRIPTION_COMMANDS: Final = ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")
+_UNPAIRED_REPLY_COMMANDS: Final = ("monitor", "sync", "psync", "client")
+"""Commands after which replies no longer pair up with commands. For CLIENT, this applies only to CLIENT REPLY."""
+
+_SUBSCRIBED_COUNTER: Final = "unread_subscribed"
+
+_STATE_CHANGING_COMMANDS: Final = frozenset(
+    name.encode() for name in ("multi", *_TRANSACTION_END_COMMANDS, *_SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
+)
+"""Commands that change the state of the connection, and therefore need the full parser."""
+_COMMAND_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
+
+
+class InjectedReply(NamedTuple):
+    """A reply that a fault supplies or rewrites."""
+
+    data: bytes
+    replaces_reply: bool = False
+    """Whether the server sends a reply as well, which this one replaces."""
+    rewrite: Callable[[bytes], bytes] | None = None
+    """If set, computes the reply from the server's complete reply."""
+
+
+class RedisFilter(RequestResponseFilter):
+    """Tracks the commands, replies and transaction state of one Redis connection."""
+
+    __slots__ = (
+        "_command_reader",
+        "_expected_replies",
+        "_queued_commands",
+        "_reply_buffer",
+        "_reply_reader",
+        "_transaction_failed",
+    )
+
+    protocol: ClassVar[str] = "redis"
+
+    def __init__(self, pipes: Pipeline) -> None:
+        self._command_reader = CommandReader()
+        self._reply_reader = ReplyReader()
+        super().__init__(pipes, self._command_reader)
+        # The replies that the client is waiting for, in order. An integer stands for that many from the server.
+        self._expected_replies: deque[int | InjectedReply] = deque()
+        self._transaction_failed: bool | None = None  # None outside a transaction.
+        self._queued_commands: list[RedisCommand] = []  # The commands that were queued while no fault was active.
+        self._reply_buffer = b""  # The start of a reply that will be rewritten.
+
+    @property
+    def has_pending_work(self) -> bool:
+        return (
+            super().has_pending_work
+            or bool(self._transaction_failed)
+            or any(type(reply) is InjectedReply for reply in self._expected_replies)
+        )
+
+    def is_full(self, direction: int) -> bool:
+        return direction == UPSTREAM and len(self._expected_replies) >= limits.MAX_PIPELINED_REQUESTS
+
+    def skippable_bytes(self, direction: int) -> int:
+        reader = self._command_reader if direction == UPSTREAM else self._reply_reader
+        return reader.remaining_bytes - 1
+
+    def on_skipped(self, direction: int, count: int) -> None:
+        reader = self._command_reader if direction == UPSTREAM else self._reply_reader
+        reader.remaining_bytes -= count
+
+    def parse_passively(self, direction: int, data: bytes) -> None:
+        if direction == DOWNSTREAM:
+            if self._expected_replies and self._reply_reader.is_single_reply(data):
+                self._on_reply_complete(failed=data[0] == _ERROR_TYPE)
+                return
+            for fragment in self._reply_reader.feed(data):
+                if fragment.is_last and not fragment.is_push:
+                    self._on_reply_complete(failed=fragment.is_error)
+        elif (
+            (name := self._command_reader.read_single(data))
+            and name not in _STATE_CHANGING_COMMANDS
+            and self._transaction_failed is None
+        ):
+            self.command_timer.on_request(_display_name(name))
+            self._expect_server_reply()
+        else:
+            self.observe_requests(data)
+
+    # ---- Fault injection
+
+    def intercept_request(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
+        if request.name == "exec" and (exec_error := self._exec_error()):
+            self._transaction_failed = None
+            self._queued_commands = []
+            self._expected_replies.append(InjectedReply(exec_error, replaces_reply=True))
+            self.command_timer.on_request("EXEC")
+            return _DISCARD_COMMAND
+        if request.name in ("multi", *_TRANSACTION_END_COMMANDS) or (error := self.injected_error(request)) is None:
+            return None
+        if self._transaction_failed is not None:
+            self._transaction_failed = True
+        self._expected_replies.append(InjectedReply(error))
+        self.command_timer.on_request(_display_name(request.name.encode()))
+        return b""
+
+    def _exec_error(self) -> bytes:
+        """Return the error with which EXEC must fail, or b"" if it may proceed.
+
+        Like a real server, the filter checks the queued commands again at this point.
+        """
+        if self._transaction_failed:
+            return _EXECABORT_PREVIOUS_ERRORS
+        error = next(filter(None, map(self.injected_error, self._queued_commands)), None)
+        return b"" if error is None else _EXECABORT_PREFIX + error[1:]
+
+    def _replace_fragment(self, injected: InjectedReply, data: bytes, *, is_last: bool) -> bytes:
+        """Return the bytes that the client receives in place of a fragment of the server's reply."""
+        if injected.rewrite is None:
+            return injected.data if is_last else b""
+        self._reply_buffer += data
+        if len(self._reply_buffer) > _MAX_REWRITTEN_REPLY_BYTES:
+            raise ProtocolError
+        if not is_last:
+            return b""
+        reply = self._reply_buffer
+        self._reply_buffer = b""
+        return injected.rewrite(reply)
+
+    def after_client_data(self, now: float, out: list[Command]) -> None:
+        self.pipes.emit(DOWNSTREAM, None, b"".join(self._take_injected_replies()), now, out)
+
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        # The output is collected so that replies that arrived together are sent together.
+        output = []
+        length = 0
+        try:
+            for fragment in self._reply_reader.feed(data):
+                expected = self._expected_replies[0] if self._expected_replies else 0
+                injected = expected if type(expected) is InjectedReply and not fragment.is_push else None
+                output.append(
+                    fragment.data
+                    if injected is None
+                    else self._replace_fragment(injected, fragment.data, is_last=fragment.is_last)
+                )
+                length += len(fragment.data)
+                if fragment.is_last and not fragment.is_push:
+                    self._on_reply_complete(
+                        failed=fragment.is_error or (injected is not None and injected.rewrite is None)
+                    )
+                    output += self._take_injected_replies()
+        finally:
+            self.forward(DOWNSTREAM, b"".join(output), now, out, length=length)
+
+    def _take_injected_replies(self) -> list[bytes]:
+        """Remove and return the injected replies at the front of the queue that wait for nothing from the server."""
+        replies = []
+        while (
+            self._expected_replies
+            and type(injected := self._expected_replies[0]) is InjectedReply
+            and not injected.replaces_reply
+        ):
+            self._expected_replies.popleft()
+            self.command_timer.on_response(failed=True)
+            replies.append(injected.data)
+        return replies
+
+    # ---- Connection state
+
+    def on_request_forwarded(self, request: RedisCommand) -> None:
+        name = request.name
+        if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.argument.lower() == "reply"):
+            raise ProtocolError if name == "client" else ProtocolError(_SUBSCRIBED_COUNTER)
+        if name in _SUBSCRIPTION_COMMANDS:
+            # In RESP2, published messages look like replies. In RESP3, the command gets no regular reply.
+            raise ProtocolError(_SUBSCRIBED_COUNTER)
+        if name == "multi":
+            self._transaction_failed = False
+        elif name in _TRANSACTION_END_COMMANDS:
+            self._transaction_failed = None
+            self._queued_commands = []
+        elif (
+            self._transaction_failed is not None
+            and not self.toxics
+            and len(self._queued_commands) < _MAX_QUEUED_COMMANDS
+        ):
+            self._queued_commands.append(RedisCommand(name[:_MAX_NAME_LENGTH], request.argument[:_MAX_ARGUMENT_LENGTH]))
+        if name:
+            self.command_timer.on_request(_display_name(name.encode()))
+        if self.toxics and (rewrite := self.injected_state(request)) is not None:
+            self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite))
+        elif name:  # An empty line gets no reply.
+            self._expect_server_reply()
+
+    def _expect_server_reply(self) -> None:
+        """Record that one more reply is expected from the server."""
+        if self._expected_replies and type(count := self._expected_replies[-1]) is int:
+            self._expected_replies[-1] = count + 1
+        else:
+            self._expected_replies.append(1)
+
+    def _on_reply_complete(self, *, failed: bool) -> None:
+        """Record the end of a reply from the server."""
+        if not self._expected_replies:
+            raise ProtocolError
+        self.command_timer.on_response(failed=failed)
+        expected = self._expected_replies.popleft()
+        if type(expected) is int and expected > 1:
+            self._expected_replies.appendleft(expected - 1)
+
+
+def _display_name(name: bytes) -> str:
+    """Return the name under which a lowercase command appears in statistics, such as SET."""
+    return _uppercase_name(name[:_MAX_NAME_LENGTH])
+
+
+@lru_cache(maxsize=512)
+def _uppercase_name(name: bytes) -> str:
+    return name.upper().decode() if _COMMAND_NAME.fullmatch(name) else OTHER_OPERATIONS

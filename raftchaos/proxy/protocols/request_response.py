@@ -1,0 +1,234 @@
+"""The base filter for request-response protocols: Redis, PostgreSQL, MySQL and Kafka.
+
+A fault can reject a request with an error in the server's own format. The filter tracks request boundaries from the
+first byte, even without a fault, so that a fault can start on a connection that has been open for hours.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+from typing import Any, ClassVar, NamedTuple, Protocol
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
+from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.stats.command_timer import CommandTimer
+
+
+class ProtocolError(Exception):
+    """The bytes belong to another protocol, or to a mode of this one in which requests cannot be delimited."""
+
+    def __init__(self, counter: str = "unread_other") -> None:
+        """Record the name of the counter under which faults report the connection (see `raftchaos.model.described`)."""
+        self.counter = counter
+
+
+class RequestFragment(NamedTuple):
+    """Consecutive bytes from a client that belong to a single request."""
+
+    data: bytes
+    request: Any = None
+    """The parsed request on the first fragment of each request, and None on all others."""
+
+
+class RequestParser(Protocol):
+    """An incremental parser that splits a client's byte stream into request fragments."""
+
+    buffer: bytes
+    """The bytes of an incomplete header or element, which cannot be parsed yet."""
+
+    def feed(self, data: bytes) -> Iterator[RequestFragment]:
+        """Yield the fragments that `data` completes.
+
+        Raises:
+            ProtocolError: The stream cannot be parsed.
+        """
+        ...
+
+
+class RequestResponseFilter(ProtocolFilter, ABC):
+    """A protocol filter that lets toxics reject or replace requests. Subclasses supply the protocol."""
+
+    __slots__ = (
+        "_consumed_bytes",
+        "_discarding_request",
+        "_flushed_bytes",
+        "_request_parser",
+        "close_mode",
+        "command_timer",
+        "must_reset",
+        "pipes",
+        "toxics",
+        "unparsable",
+        "unparsable_counter",
+    )
+
+    protocol: ClassVar[str]
+    """The protocol's name, as it appears in `Toxic.protocol`."""
+
+    def __init__(self, pipes: Pipeline, requests: RequestParser) -> None:
+        self.pipes = pipes
+        self.command_timer = pipes.command_timer = CommandTimer()
+        """Measures the time from each request to its response."""
+        self._request_parser = requests
+        self._flushed_bytes = 0  # The length of the prefix of the parser's buffer that was already relayed.
+        self._consumed_bytes = 0  # The number of bytes of the current read that have been handled.
+        self._discarding_request = False  # Whether the current request is withheld from the server.
+        self.toxics: list[Toxic] = []
+        """The active toxics that act on this protocol."""
+        self.unparsable = self.must_reset = False
+        self.unparsable_counter = "unread_other"
+        """The counter that explains why parsing failed. See `ProtocolError`."""
+        self.close_mode: CloseMode | None = None
+
+    # ---- Protocol-specific hooks
+
+    @abstractmethod
+    def parse_passively(self, direction: int, data: bytes) -> None:
+        """Update the protocol state from data that is relayed unchanged.
+
+        Raises:
+            ProtocolError: The data cannot be parsed.
+        """
+
+    @abstractmethod
+    def on_request_forwarded(self, request: Any) -> None:
+        """Record that the server receives this request.
+
+        Raises:
+            ProtocolError: The connection cannot be parsed after this request.
+        """
+
+    @abstractmethod
+    def intercept_request(self, request: Any, now: float, out: list[Command]) -> bytes | None:
+        """Apply the toxics to a request.
+
+        Returns:
+            The bytes that the server receives instead, which may be empty, or None to forward the request unchanged.
+        """
+
+    @abstractmethod
+    def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        """Parse and forward data from the server while a toxic is active or its effects are still pending.
+
+        Raises:
+            ProtocolError: The data cannot be parsed.
+        """
+
+    def after_client_data(self, now: float, out: list[Command]) -> None:
+        """Do any work that has to wait until a whole read from the client has been processed."""
+
+    # ---- Toxics
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        self.toxics = [toxic for toxic in toxics if toxic.protocol == self.protocol]
+        if not self.toxics:
+            self.flush_partial(UPSTREAM, now, out)
+
+    def injected_error(self, request: Any) -> bytes | None:
+        """Return the error with which the first matching toxic rejects the request, or None."""
+        return next((error for toxic in self.toxics if (error := toxic.refuse(request)) is not None), None)
+
+    def injected_state(self, request: Any) -> Any:
+        """Return the server state that a toxic wants reported in response to the request, or None for the real one."""
+        return next((state for toxic in self.toxics if (state := toxic.amend(request)) is not None), None)
+
+    @property
+    def has_pending_work(self) -> bool:
+        return self._discarding_request
+
+    # ---- Data
+
+    def observe(self, direction: int, data: bytes, now: float) -> None:
+        self.command_timer.now = now
+        self._try_parse_passively(direction, data)
+        if direction == DOWNSTREAM:
+            self.pipes.record_response_data(data, now)
+            self.command_timer.on_sent(now, everything=True)
+        elif self.pipes.opaque_tracker is not None:
+            self.pipes.opaque_tracker.on_client_data(data, now)
+
+    def on_close(self) -> None:
+        self.command_timer.abandon_all()
+
+    def _try_parse_passively(self, direction: int, data: bytes) -> None:
+        try:
+            self.parse_passively(direction, data)
+        except ProtocolError as error:
+            self.unparsable = True
+            self.unparsable_counter = error.counter
+
+    def observe_requests(self, data: bytes) -> None:
+        """Parse client data that is relayed unchanged, and record its requests.
+
+        Raises:
+            ProtocolError: The data cannot be parsed.
+        """
+        for fragment in self._request_parser.feed(data):
+            if fragment.request is not None:
+                self.on_request_forwarded(fragment.request)
+        self._flushed_bytes = len(self._request_parser.buffer)
+
+    def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+        self.command_timer.now = now
+        if direction == UPSTREAM and self.pipes.opaque_tracker is not None:
+            self.pipes.opaque_tracker.on_client_data(data, now)
+        if not (self.toxics or self.has_pending_work):  # Any active toxics act only on bytes.
+            self._try_parse_passively(direction, data)
+            self.pipes.emit(direction, None, data, now, out)
+            return
+        unsent = self.unsent_bytes(direction)
+        self._consumed_bytes = 0
+        try:
+            if direction == UPSTREAM:
+                self._on_client_data(data, now, out)
+            else:
+                self.on_server_data(data, now, out)
+        except ProtocolError as error:
+            self.unparsable_counter = error.counter
+            self.unparsable = True
+            # The pending effects of a fault cannot be completed on an opaque stream.
+            self.must_reset = self.has_pending_work
+            self.pipes.emit(direction, None, (unsent + data)[self._consumed_bytes :], now, out)
+
+    def unsent_bytes(self, direction: int) -> bytes:
+        """Return the bytes that were received but not forwarded, because they cannot be parsed yet."""
+        return self._request_parser.buffer[self._flushed_bytes :] if direction == UPSTREAM else b""
+
+    def forward(
+        self, direction: int, data: bytes, now: float, out: list[Command], *, length: int | None = None
+    ) -> None:
+        """Send `data` for the next fragment of the current read.
+
+        Args:
+            length: The original length of the fragment, if `data` replaces it.
+        """
+        self._consumed_bytes += len(data) if length is None else length
+        self.pipes.emit(direction, None, data, now, out)
+
+    def _on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        for fragment in self._request_parser.feed(data):
+            already_sent = min(self._flushed_bytes, len(fragment.data))
+            self._flushed_bytes -= already_sent
+            if fragment.request is not None:
+                # A request cannot be intercepted once the server has received part of it.
+                replacement = None if already_sent else self.intercept_request(fragment.request, now, out)
+                self._discarding_request = replacement is not None
+                if replacement is None:
+                    self.on_request_forwarded(fragment.request)
+                else:
+                    self.pipes.emit(UPSTREAM, None, replacement, now, out)
+            remainder = fragment.data[already_sent:]
+            self.forward(UPSTREAM, b"" if self._discarding_request else remainder, now, out, length=len(remainder))
+        self.after_client_data(now, out)
+        if not self.toxics:
+            self.flush_partial(UPSTREAM, now, out)
+
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        if direction == UPSTREAM and not self._discarding_request:
+            buffer = self._request_parser.buffer
+            already_sent = self._flushed_bytes
+            self._flushed_bytes = len(buffer)
+            self.pipes.emit(UPSTREAM, None, buffer[already_sent:], now, out)

@@ -1,0 +1,19 @@
+"""The I/O layer of the proxy process: the sockets and timers that drive the sans-I/O engines.
+
+The *data plane* contains proxies, a *proxy* contains connections, and a *connection* has two *endpoints* (the client's
+socket and the service's) and one engine. Data goes through the engine unless a shortcut applies: a *fast path* for
+small messages, or a *splice* inside the kernel for bulk transfers.
+
+From the outside in:
+
+- `data_plane` is the root object, with the timers for leases, pulses and statistics.
+- `fault_table` records which faults are active, under which lease, and what they have done.
+- `proxy` is one proxy, with its connections and its faults.
+- `listener` accepts clients, or closes the port so that the kernel refuses them.
+- `connection` passes socket events to the engine and executes its commands.
+- `endpoints` has the asyncio protocol of each socket, with backpressure.
+- `upstream` connects to the service.
+- `fast_path` and `splice` are the two shortcuts.
+- `cluster_endpoints` gives each server of a Redis or Kafka cluster its own proxy port.
+- `timers` provides sub-millisecond timers for all connections.
+"""

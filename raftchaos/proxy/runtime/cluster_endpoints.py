@@ -1,0 +1,260 @@
+"""Keeps the clients of a Redis or Kafka cluster behind proxies.
+
+The servers of such a cluster announce each other's addresses, and clients would then connect to them directly. A proxy
+for a cluster therefore has *spare ports*, each of which is a proxy of its own. `ClusterPortMap` assigns a spare port to
+each announced server, and stores the assignment in a file for the next proxy process.
+
+`AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in its responses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Any, Final, cast
+
+from aiohappyeyeballs import AddrInfoType
+
+from raftchaos.address import (
+    format_address,
+    is_host,
+    is_link_local,
+    is_loopback,
+    is_wildcard,
+    parse_address,
+    parse_port_range,
+)
+from raftchaos.core.proxied import AnnouncedServers, ClusterSpec
+from raftchaos.errors import RaftchaosError, UnsupportedFormat
+from raftchaos.proxy.protocols.address_rewrite import AddressRewriter, HostPort
+from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
+from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
+from raftchaos.proxy.runtime.endpoints import SocketEndpoint, is_raw_transport
+from raftchaos.records import formats
+from raftchaos.records.files import read_record, write_record
+
+_MAX_REPORTED_PROBLEMS: Final = 16  # A server may keep announcing new addresses forever.
+_HOST_ALIASES: Final = {"localhost": "127.0.0.1"}
+
+log = logging.getLogger("raftchaos.proxy")
+
+
+class ClusterPortMap:
+    """The assignment of one cluster's servers to spare ports. It is permanent, because clients cache addresses."""
+
+    def __init__(self, spec: ClusterSpec, servers: Iterable[str] = ()) -> None:
+        self.spec = spec
+        self._host, self._ports = parse_port_range(spec.ports)
+        self._first_host, self._first_port = parse_address(spec.listen)
+        self._port_by_server = {parse_address(server): port for server, port in zip(servers, self._ports, strict=False)}
+        self._problems: list[str] = []
+        self._is_dirty = False
+        self._write_task: asyncio.Task[None] | None = None
+
+    @classmethod
+    async def load(cls, spec: ClusterSpec) -> ClusterPortMap:
+        """Create the map with the servers that an earlier proxy process has stored.
+
+        Raises:
+            UnsupportedFormat: The file has another format version.
+        """
+        try:
+            stored = await asyncio.to_thread(read_record, Path(spec.file), formats.CLUSTER_SERVERS, AnnouncedServers)
+            announced = stored or AnnouncedServers()
+        except UnsupportedFormat:
+            raise  # Starting anew would overwrite the file.
+        except RaftchaosError as error:
+            log.error("the servers of the cluster %s get new ports: %s", spec.name, error)
+            announced = AnnouncedServers()
+        cluster = cls(spec, announced.servers)
+        if announced.problems:  # Clear the stored problems, which may have been fixed since.
+            cluster._schedule_save()
+        return cluster
+
+    def server_at(self, number: int) -> HostPort | None:
+        """Return the server behind a spare port, numbered from 1, or None if the port is still unassigned."""
+        return list(self._port_by_server)[number - 1] if number <= len(self._port_by_server) else None
+
+    def proxy_address(self, server: HostPort, local_ip: str) -> HostPort:
+        """Return the address to announce to a client in place of `server`, assigning a port if necessary.
+
+        If the server gets no proxy, its own address is returned. `local_ip` is the address at which the client has
+        reached this machine.
+        """
+        proxy_host = local_ip if is_wildcard(self._host) else self._host
+        if server not in self._port_by_server:
+            host, port = server
+            if not (is_host(host) and 0 < port < 65_536) or self._is_proxy(host, port, local_ip):
+                return server
+            if len(self._port_by_server) == len(self._ports):
+                self.report_problem(
+                    f"the server {format_address(host, port)} got no proxy, so its clients bypass raftchaos: the ports "
+                    f"{self.spec.ports} are used up; add the proxy again with more of them"
+                )
+                return server
+            self._port_by_server[server] = self._ports[len(self._port_by_server)]
+            log.info(
+                "the proxy %s-%d relays to %s", self.spec.name, len(self._port_by_server), format_address(host, port)
+            )
+            self._schedule_save()
+        return proxy_host, self._port_by_server[server]
+
+    def _is_proxy(self, host: str, port: int, local_ip: str) -> bool:
+        """Return whether a server already announces one of these proxies. Relaying to it would create a loop."""
+        if port == self._first_port:
+            proxy_host = self._first_host
+        elif port in self._ports:
+            proxy_host = self._host
+        else:
+            return False
+        announced_host = _HOST_ALIASES.get(host, host)
+        if is_wildcard(proxy_host):
+            return announced_host in (local_ip, "127.0.0.1")
+        return announced_host == _HOST_ALIASES.get(proxy_host, proxy_host)
+
+    async def check_addresses(self, upstream_host: str, addresses: Sequence[AddrInfoType]) -> None:
+        """Check that a spare port may relay to the resolved addresses of an announced server.
+
+        Clients can make a server announce any address, which would let them reach services that are private to this
+        machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
+        `upstream_host`, which the administrator has configured, is of the same kind, and never on a port of the peer.
+
+        Raises:
+            PermissionError: An address is not allowed.
+        """
+        for *_, (host, port, *_) in addresses:
+            if not (scope := _local_scope(str(host))):
+                continue
+            upstream_addresses = await asyncio.get_running_loop().getaddrinfo(upstream_host, None)
+            if scope not in {_local_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
+                reason = (
+                    f"a {scope} address, but {upstream_host} does not; if that is intended, give the upstream such an "
+                    "address"
+                )
+            elif port in self.spec.closed:
+                reason = "a port of this peer itself"
+            else:
+                continue
+            self.report_problem(f"the server {format_address(str(host), int(port))} is not relayed to: it has {reason}")
+            raise PermissionError(reason)
+
+    def report_problem(self, problem: str) -> None:
+        """Log and store a reason why clients may bypass the proxies. Each problem is reported once."""
+        if problem not in self._problems and len(self._problems) < _MAX_REPORTED_PROBLEMS:
+            self._problems.append(problem)
+            log.error("the proxy %s: %s", self.spec.name, problem)
+            self._schedule_save()
+
+    async def wait_until_saved(self) -> None:
+        """Wait until the file is up to date."""
+        if self._write_task is not None:
+            await self._write_task
+
+    def _schedule_save(self) -> None:
+        self._is_dirty = True
+        if self._write_task is None or self._write_task.done():
+            self._write_task = asyncio.get_running_loop().create_task(self._write())
+
+    async def _write(self) -> None:
+        """Write the file in a thread, because a hanging disk must not keep the process from reverting its faults."""
+        while self._is_dirty:
+            self._is_dirty = False
+            announced = AnnouncedServers(
+                tuple(format_address(*server) for server in self._port_by_server), tuple(self._problems)
+            )
+            try:
+                await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, announced)
+            except RaftchaosError as error:
+                log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
+
+
+def _local_scope(host: str) -> str | None:
+    """Return "loopback" or "link-local" for an IP address of that kind, and None for any other."""
+    if is_loopback(host) or is_wildcard(host):
+        return "loopback"
+    return "link-local" if is_link_local(host) else None
+
+
+_TLS_HANDSHAKE_BYTE: Final = b"\x16"
+_TLS_PROBLEM: Final = (
+    "clients speak TLS with the servers, so that addresses cannot be rewritten and they bypass raftchaos: add the "
+    "proxy with --certificate and --key, and with https:// before its upstream"
+)
+
+
+class _TappedTransport:
+    """A transport wrapper that passes all written data to a callback as well."""
+
+    def __init__(self, transport: asyncio.Transport, on_write: Callable[[bytes], None]) -> None:
+        self._transport = transport
+        self._on_write = on_write
+
+    def write(self, data: bytes) -> None:
+        self._on_write(data)
+        self._transport.write(data)
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return True if name == "rewritten" else self._transport.get_extra_info(name, default)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+
+class AddressRewritingLayer(asyncio.Protocol):
+    """A protocol layer between the event loop and a connection's endpoint, in the same position as TLS."""
+
+    def __init__(self, endpoint: SocketEndpoint, cluster: ClusterPortMap, host: str) -> None:
+        """Wrap the endpoint of the socket that leads to the server at `host`."""
+        self._endpoint = endpoint
+        self._cluster = cluster
+        self._host = host
+        client = endpoint.opposite.transport
+        local_address = None if client is None else client.get_extra_info("sockname")
+        self._local_ip = str(local_address[0]).removeprefix("::ffff:") if local_address else ""
+        self._rewriter: AddressRewriter | None = None
+        self._awaits_first_request = True
+
+    def _map_address(self, server: HostPort) -> HostPort:
+        return self._cluster.proxy_address((server[0] or self._host, server[1]), self._local_ip)
+
+    def _on_request_data(self, data: bytes) -> None:
+        """Show the rewriter the data that is sent to the server. The first byte identifies the protocol."""
+        if self._awaits_first_request and data:
+            self._awaits_first_request = False
+            if data.startswith(_TLS_HANDSHAKE_BYTE):
+                self._cluster.report_problem(_TLS_PROBLEM)
+            else:
+                # A Kafka request starts with the high byte of its length, and a Redis command with text.
+                rewriter_class = KafkaAddressRewriter if data[0] == 0 else RedisAddressRewriter
+                self._rewriter = rewriter_class(self._map_address, self._cluster.report_problem)
+        if self._rewriter is not None:
+            self._rewriter.on_client_data(data)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._endpoint.connection_made(
+            cast(asyncio.Transport, _TappedTransport(self._transport, self._on_request_data))
+        )
+
+    def data_received(self, data: bytes) -> None:
+        if self._rewriter is not None:
+            data = self._rewriter.on_server_data(data)
+        if data:
+            self._endpoint.data_received(data)
+
+    def eof_received(self) -> bool:
+        if self._rewriter is not None and (buffered := self._rewriter.flush()):
+            self._endpoint.data_received(buffered)
+        self._endpoint.eof_received()
+        return is_raw_transport(self._transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._endpoint.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._endpoint.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._endpoint.resume_writing()

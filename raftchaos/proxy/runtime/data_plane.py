@@ -1,0 +1,239 @@
+"""The root object of the proxy process: its proxies, their shared resources and the fault table.
+
+`DataPlane` carries out the requests of the control server. It also runs three kinds of timer: one reverts faults when
+their lease expires, one per proxy switches pulses, and one closes the traffic bucket of each second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.address import format_address
+from raftchaos.clock import Clock
+from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Assignment, TrialReport, merge_reports
+from raftchaos.errors import UnsupportedFormat, UsageError
+from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.faults.explore import Explore
+from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
+from raftchaos.proxy.runtime.fast_path import ExchangeBatch
+from raftchaos.proxy.runtime.fault_table import FaultTable
+from raftchaos.proxy.runtime.listener import TcpResetCounter
+from raftchaos.proxy.runtime.proxy import ProxyServer
+from raftchaos.proxy.runtime.splice import SplicePoller
+from raftchaos.proxy.runtime.timers import TimerHeap
+from raftchaos.proxy.stats.aggregator import TrafficAggregator
+from raftchaos.proxy.stats.effects import Effects
+from raftchaos.proxy.tls.sni import PassthroughRelay
+
+_MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
+"""The size at which a response takes no further traffic bucket, because the next one might not fit into the frame."""
+
+
+class DataPlane:
+    """All proxies of the process, and the faults on them."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.clock = clock
+        self.budget = BufferBudget()
+        self.timers = TimerHeap(clock.boot)
+        self.splices = SplicePoller()
+        self.exchange_batch = ExchangeBatch()
+        self.reset_counter = TcpResetCounter()
+        self.passthrough = PassthroughRelay()
+        self.proxies: dict[str, ProxyServer] = {}
+        self.aggregator = TrafficAggregator()
+        self.fault_table = FaultTable(
+            FAULTS, self._on_faults_changed, self.aggregator.traffic.injected, self._bind_to_proxy
+        )
+        self.buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
+        """The encoded traffic buckets that the main process has not fetched yet, oldest first."""
+        self.buckets_dropped = 0
+        self.has_faults = asyncio.Event()
+        """An event that is set when a fault is injected, and cleared when a lease check finds no active fault."""
+        self._second = int(clock.wall())
+        self._bucket_timer = asyncio.get_running_loop().call_later(1.0, self._close_bucket)
+        self._lease_timer: asyncio.TimerHandle | None = None
+        self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
+
+    async def add_proxy(self, spec: ProxySpec, sock: socket.socket) -> str:
+        """Start a proxy on a listening socket, and return its address. This takes ownership of the socket.
+
+        Adding the same proxy again has no effect.
+
+        Raises:
+            UsageError: A different proxy has this name, or there are too many proxies.
+        """
+        existing = self.proxies.get(spec.name)
+        if existing is not None:
+            sock.close()
+            if existing.spec != spec:
+                raise UsageError(f"proxy {spec.name} exists with other values")
+            return format_address(*existing.sock.getsockname()[:2])
+        if len(self.proxies) >= limits.MAX_PROXIES:
+            sock.close()
+            raise UsageError(f"there are {limits.MAX_PROXIES} proxies, which is the maximum")
+        shared_clusters = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
+        try:
+            cluster = (
+                None if spec.cluster is None else next(shared_clusters, None) or await ClusterPortMap.load(spec.cluster)
+            )
+        except UnsupportedFormat:
+            sock.close()
+            raise
+        proxy = ProxyServer(spec, sock, self, cluster)
+        await proxy.start()
+        self.proxies[spec.name] = proxy
+        return format_address(*sock.getsockname()[:2])
+
+    async def remove_proxy(self, name: str) -> None:
+        """Stop a proxy, its connections and its faults. Idempotent."""
+        proxy = self.proxies.get(name)
+        if proxy is not None:
+            # This comes first, so that connections that stay open lose their faults.
+            self.fault_table.on_proxy_removed(name)
+            del self.proxies[name]
+            self.aggregator.remove_proxy(name)
+            await proxy.stop()
+
+    def extend_lease(self, end: float, lease: str = NODE_LEASE) -> None:
+        """Extend a lease to `end`. If it has already expired, its faults end first."""
+        self.fault_table.extend_lease(end, self.clock.boot(), lease)
+        self._schedule_lease_expiry()
+
+    def inject(self, spec: FaultSpec) -> None:
+        """Inject a fault or change its parameters. Raises FaultRefused if that is not possible."""
+        self.aggregator.register_fault(spec.key, spec.fault)
+        try:
+            self.fault_table.inject(spec, self.proxies, self.clock.boot())
+        finally:
+            self._schedule_lease_expiry()
+
+    def set_faults(self, specs: Sequence[FaultSpec]) -> Mapping[str, str]:
+        """Make these the only active faults. Return the reason for each refused fault, by key."""
+        for spec in specs:
+            self.aggregator.register_fault(spec.key, spec.fault)
+        try:
+            return self.fault_table.replace_all(specs, self.proxies, self.clock.boot())
+        finally:
+            self._schedule_lease_expiry()
+
+    def revert(self, keys: Sequence[str]) -> dict[str, Effects]:
+        """Revert faults, and return their effects by key."""
+        return self.fault_table.revert(*keys)
+
+    def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
+        """Give an assignment of trials to the `explore` faults of a run, and return their combined trial report.
+
+        `sent_at` is the time at which the main process sent the assignment.
+        """
+        now = self.clock.boot()
+        self.fault_table.expire(now)
+        reports = []
+        for active in self.fault_table.faults_of_run(key_prefix):
+            if isinstance(active.fault, Explore):
+                reports.append(active.fault.exchange(assignment, now, sent_at))
+                self._apply_global_fault(active.spec.proxy, now)
+        return merge_reports(reports)
+
+    def _apply_global_fault(self, name: str, now: float) -> None:
+        """Update a proxy after an assignment. Its faults are nearly always unchanged, which spares the connections."""
+        if self.proxies[name].injected_faults != self.fault_table.faults_on(name, now):
+            self._on_faults_changed(name)
+        elif name in self._pulse_timers:
+            self._schedule_pulse(name, now)
+
+    def stats(self) -> dict[str, ProxyStatistics]:
+        """Return the counters of each proxy, by name."""
+        return {name: proxy.report() for name, proxy in self.proxies.items()}
+
+    def take_buckets(self) -> tuple[list[bytes], int]:
+        """Remove as many of the oldest traffic buckets as fit into one response.
+
+        Return them with the number of buckets that were dropped since the last call.
+        """
+        buckets: list[bytes] = []
+        size = 0
+        while self.buckets and size < _MAX_BUCKET_BYTES_PER_RESPONSE:
+            buckets.append(self.buckets.popleft())
+            size += len(buckets[-1])
+        dropped = self.buckets_dropped
+        self.buckets_dropped = 0
+        return buckets, dropped
+
+    def _close_bucket(self) -> None:
+        """Close the traffic bucket if a wall-clock second has ended, and schedule the next call."""
+        second = self._second
+        self._second = int(self.clock.wall())
+        if second != self._second:
+            if len(self.buckets) == self.buckets.maxlen:
+                self.buckets_dropped += 1
+            now = self.clock.boot()
+            resets = self.reset_counter.take_new()
+            waited = {name: proxy.poll_second(now, resets) for name, proxy in self.proxies.items()}
+            bucket = self.aggregator.close_second(second, self.fault_table.effects(), waited)
+            arrivals = {name: proxy.take_arrivals() for name, proxy in self.proxies.items()}
+            bucket.arrivals = {name: counts for name, counts in arrivals.items() if counts is not None}
+            bucket.open_connections = sum(proxy.long_lived_connections for proxy in self.proxies.values())
+            self.buckets.append(bucket.encode())
+        delay = 1.0 - self.clock.wall() % 1.0
+        self._bucket_timer = asyncio.get_running_loop().call_later(delay, self._close_bucket)
+
+    async def stop(self) -> None:
+        """Stop all proxies and timers."""
+        self._bucket_timer.cancel()
+        if self._lease_timer is not None:
+            self._lease_timer.cancel()
+        for timer in self._pulse_timers.values():
+            timer.cancel()
+        for name in list(self.proxies):
+            await self.remove_proxy(name)
+        self.passthrough.close()
+        self.timers.close()
+        self.splices.close()
+
+    def _bind_to_proxy(self, fault: TrafficFault, name: str) -> None:
+        fault.bind_to_proxy(self.proxies[name].spec)
+
+    def _on_faults_changed(self, name: str) -> None:
+        proxy = self.proxies.get(name)
+        if proxy is not None:
+            now = self.clock.boot()  # Read the clock once, or a switch between two readings would be missed.
+            proxy.set_faults(self.fault_table.faults_on(name, now))
+            self._schedule_pulse(name, now)
+
+    def _schedule_pulse(self, name: str, now: float) -> None:
+        """Set the timer for the next switch of a proxy whose faults are up to date as of `now`."""
+        timer = self._pulse_timers.pop(name, None)
+        if timer is not None:
+            timer.cancel()
+        switch_at = self.fault_table.next_switches(now).get(name)
+        if switch_at is not None:
+            loop = asyncio.get_running_loop()
+            delay = max(0.0, switch_at - self.clock.boot())
+            self._pulse_timers[name] = loop.call_later(delay, self._on_faults_changed, name)
+
+    def _schedule_lease_expiry(self) -> None:
+        """Revert expired faults, and set the timer for the next expiry.
+
+        The event loop's timers do not count the time of a system suspend, so each call reads the clock again.
+        """
+        if self._lease_timer is not None:
+            self._lease_timer.cancel()
+            self._lease_timer = None
+        now = self.clock.boot()
+        self.fault_table.expire(now)
+        if self.fault_table.keys():
+            self.has_faults.set()
+            delay = self.fault_table.next_expiry - now
+            self._lease_timer = asyncio.get_running_loop().call_later(delay, self._schedule_lease_expiry)
+        else:
+            self.has_faults.clear()

@@ -1,0 +1,343 @@
+"""The fast paths, which relay small messages without calling the engine for each of them.
+
+A *simple exchange* is a single HTTP/1.1 request that arrives complete in one read, followed by its response in one
+read. Nearly all traffic consists of these. A connection is *opaque* if its bytes are not parsed at all.
+
+Without faults, `FastPath` forwards data at once and only notes each pair of a client read and a service read.
+`ExchangeBatch` later parses many pairs in a row, which takes half as long as parsing each between system calls. Simple
+exchanges are only counted, and other pairs are replayed to the engine in order.
+
+Before any other event, the fast path *catches up*: it replays everything that it has noted. The engine has no clock, so
+it ends up in the same state as if it had seen the data on arrival.
+
+`DelayFastPath` is the counterpart for faults that only delay bytes, such as `latency` and `bandwidth`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
+
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
+from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks
+from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.protocols.http1.parser import RequestHead, match_complete_request, match_complete_response
+from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
+from raftchaos.proxy.stats.counters import ProxyCounters
+
+MAX_FAST_PATH_BYTES: Final = 16 * 1024
+"""Only reads below this size take a fast path. No toxic has a smaller buffer limit."""
+_PLACEHOLDER_HEAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
+_NOTHING_HELD: Final[TimedChunks] = []
+"""The marker for a message of which nothing is left to send. It is compared by identity."""
+
+
+class DelayPathOwner(Protocol):
+    """The interface that `DelayFastPath` needs from its connection."""
+
+    def execute(self, commands: Sequence[Command]) -> None:
+        """Execute commands of the engine."""
+        ...
+
+    def send(self, direction: int, data: bytes) -> None:
+        """Write data to the destination of `direction`, if that socket is still open."""
+        ...
+
+    def set_timer(self, at: float, callback: Callable[[float], None]) -> None:
+        """Call `callback` with the current time at `at` or slightly later. This replaces the previous timer."""
+        ...
+
+
+class DelayFastPath:
+    """Delays one simple exchange at a time, or one small read of an opaque connection, without the engine.
+
+    It asks the toxic when to send the message, and holds the message until then. If anything else happens on the
+    connection, `hand_over` replays the exchange to the engine together with the toxic's decision, so that the toxic is
+    not asked twice.
+    """
+
+    __slots__ = (
+        "_engine",
+        "_exchange",
+        "_held_chunks",
+        "_is_opaque",
+        "_owner",
+        "_request",
+        "_request_line",
+        "_requested_at",
+        "_responded_at",
+        "_response",
+        "_skipped_exchanges",
+        "_stats",
+        "_status",
+        "shapers",
+    )
+
+    def __init__(self, owner: DelayPathOwner, engine: Engine, stats: ProxyCounters) -> None:
+        self._owner = owner
+        self._engine = engine
+        self._stats = stats
+        # One object serves all exchanges, because toxics that act on bytes look only at its number.
+        self._exchange = Exchange(0, _PLACEHOLDER_HEAD)
+        self._skipped_exchanges = 0  # The engine has not been informed of these completed exchanges.
+        self._request = b""
+        self._response = b""
+        self._request_line = b""
+        self._requested_at = 0.0
+        self._responded_at = 0.0
+        self._status = 0
+        self._is_opaque = False  # On an opaque connection, each read is handled on its own.
+        self._held_chunks = _NOTHING_HELD  # This is the toxic's output for the latest message, until it is sent.
+        self.shapers: tuple[ShapeFunction | None, ShapeFunction | None] | None = None
+        """The shape function of each direction, or None while the engine sees all data."""
+
+    def try_request(self, data: bytes, now: float) -> bool:
+        """Send or hold data from the client and return True, or return False if the engine must see it.
+
+        After False, call `hand_over` before passing the data to the engine.
+        """
+        if self._request or self._response or len(data) >= MAX_FAST_PATH_BYTES:
+            return False
+        shapers = self.shapers
+        if shapers is None:
+            shapers = self.shapers = self._engine.fast_path_shapers()
+            if shapers is None:
+                return False
+            self._exchange.number = self._engine.request_count
+            self._is_opaque = self._engine.is_opaque
+        if self._is_opaque:
+            self._request = data
+            self._requested_at = now
+            self._shape_and_hold(UPSTREAM, None, data, now)
+            return True
+        line = match_complete_request(data)
+        if line is None:
+            return False
+        self._request = data
+        self._request_line = line
+        self._requested_at = now
+        if shapers[UPSTREAM] is None:
+            self._owner.send(UPSTREAM, data)
+        else:
+            self._shape_and_hold(UPSTREAM, self._exchange, data, now)
+        return True
+
+    def try_response(self, data: bytes, now: float) -> bool:
+        """Send or hold data from the service and return True, or return False if the engine must see it."""
+        if self.shapers is None or self._held_chunks or len(data) >= MAX_FAST_PATH_BYTES:
+            return False
+        if not self._is_opaque:
+            self._status = match_complete_response(data) if self._request else 0
+            if not self._status:
+                return False
+        self._response = data
+        self._responded_at = now
+        self._shape_and_hold(DOWNSTREAM, None if self._is_opaque else self._exchange, data, now)
+        return True
+
+    def _shape_and_hold(self, direction: int, exchange: Exchange | None, data: bytes, now: float) -> None:
+        assert self.shapers is not None
+        shape = self.shapers[direction]
+        self._held_chunks = chunks = [(now, data)] if shape is None else shape(direction, exchange, now, data)
+        if len(chunks) != 1 or len(chunks[0][1]) != len(data):
+            self.hand_over()  # The toxic has split or shortened the message, which needs the engine's queues.
+            return
+        due_at = chunks[0][0]
+        if due_at <= now:
+            self._release(now)
+        else:
+            self._owner.set_timer(due_at, self._release)
+
+    def _release(self, now: float) -> None:
+        """Send the held message, unless it was handed over to the engine."""
+        held = self._held_chunks
+        self._held_chunks = _NOTHING_HELD
+        if not held:
+            return
+        request = self._request
+        response = self._response
+        stats = self._stats
+        data = held[0][1]
+        self._owner.send(DOWNSTREAM if response else UPSTREAM, data)
+        if self._is_opaque:
+            self._engine.record_opaque_data(data, now if response else self._requested_at, is_response=bool(response))
+        elif response:
+            stats.requests += 1
+            stats.current_second.record_request_line(
+                self._request_line, self._status, now - self._requested_at, touched=True
+            )
+            self._skipped_exchanges += 1
+            self._exchange.number += 1
+        else:
+            return
+        stats.bytes_up += len(request)
+        stats.bytes_down += len(response)
+        self._request = self._response = b""
+
+    def hand_over(self) -> None:
+        """Replay everything that the engine has not seen. It then sees all data until the next simple request."""
+        request = self._request
+        response = self._response
+        held = self._held_chunks
+        stats = self._stats
+        self._request = self._response = b""
+        self._held_chunks = _NOTHING_HELD
+        self.shapers = None
+        self._engine.skip_exchanges(self._skipped_exchanges)
+        self._skipped_exchanges = 0
+        if request:
+            stats.bytes_up += len(request)
+            self._replay(UPSTREAM, request, self._requested_at, _NOTHING_HELD if response else held)
+        if response:
+            stats.bytes_down += len(response)
+            self._replay(DOWNSTREAM, response, self._responded_at, held)
+
+    def _replay(self, direction: int, data: bytes, at: float, chunks: TimedChunks) -> None:
+        if chunks is not _NOTHING_HELD:
+            self._stats.unsent_bytes[direction] += len(data)
+        self._owner.execute(self._engine.replay_shaped(direction, data, at, chunks))
+
+
+log = logging.getLogger("raftchaos.proxy")
+MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
+
+
+class FastPathOwner(DelayPathOwner, Protocol):
+    """The interface that `FastPath` needs from its connection."""
+
+    def abort(self) -> None:
+        """Close the connection immediately."""
+        ...
+
+
+class ExchangeBatch:
+    """The forwarded but unparsed pairs of reads from all connections of the process."""
+
+    __slots__ = ("pairs",)
+
+    def __init__(self) -> None:
+        self.pairs: list[tuple[FastPath, bytes, float, bytes, float]] = []
+        """The pairs in order of arrival: the fast path, the request and its time, and the response and its time."""
+
+    def flush(self) -> None:
+        """Count the simple exchanges, and replay the other pairs to their engines."""
+        pairs = self.pairs[:]
+        self.pairs.clear()
+        for fast_path, request, requested_at, response, responded_at in pairs:
+            if (
+                fast_path.is_idle
+                and (line := match_complete_request(request))
+                and (status := match_complete_response(response))
+            ):
+                fast_path.skipped_exchanges += 1
+                stats = fast_path.stats
+                stats.requests += 1
+                stats.bytes_up += len(request)
+                stats.bytes_down += len(response)
+                stats.current_second.record_request_line(line, status, responded_at - requested_at)
+            else:
+                fast_path.replay((UPSTREAM, request, requested_at), (DOWNSTREAM, response, responded_at))
+
+
+class FastPath:
+    """The fast path of one connection while it has no faults."""
+
+    __slots__ = (
+        "_batch",
+        "_engine",
+        "_opaque_tracker",
+        "_owner",
+        "_pending_request",
+        "_requested_at",
+        "delay_path",
+        "is_idle",
+        "is_opaque",
+        "skipped_exchanges",
+        "stats",
+    )
+
+    def __init__(self, owner: FastPathOwner, engine: Engine, stats: ProxyCounters, batch: ExchangeBatch) -> None:
+        self._owner = owner
+        self._engine = engine
+        self._batch = batch
+        self._pending_request: bytes | None = None  # It was forwarded, and its response has not arrived.
+        self._requested_at = 0.0
+        self._opaque_tracker: OpaqueExchangeTimer | None = None
+        self.stats = stats
+        self.delay_path = DelayFastPath(owner, engine, stats)
+        """The fast path that takes over while faults only delay data."""
+        self.skipped_exchanges = 0
+        """The number of completed exchanges that the engine has not been informed of."""
+        self.is_idle = False
+        """Whether the engine is between exchanges, so that the client's next byte starts a request."""
+        self.is_opaque = False
+        """Whether the bytes of the connection are no longer parsed."""
+
+    def try_request(self, data: bytes, now: float) -> bool:
+        """Note data from the client and return True to have it forwarded, or False if the engine must see it."""
+        if len(data) >= MAX_FAST_PATH_BYTES:
+            return False
+        if self.is_idle and self._pending_request is None:
+            self._pending_request = data
+            self._requested_at = now
+            return True
+        if self.is_opaque:
+            self.stats.bytes_up += len(data)
+            if self._opaque_tracker is not None:
+                self._opaque_tracker.on_client_data(data, now)
+        return self.is_opaque
+
+    def try_response(self, data: bytes, now: float) -> bool:
+        """Note data from the service and return True to have it forwarded, or False if the engine must see it."""
+        if len(data) >= MAX_FAST_PATH_BYTES:
+            return False
+        request = self._pending_request
+        if request is not None:
+            self._pending_request = None
+            pairs = self._batch.pairs
+            pairs.append((self, request, self._requested_at, data, now))
+            if len(pairs) >= MAX_BATCH_PAIRS:
+                self._batch.flush()
+            return True
+        if self.is_opaque:
+            self.stats.bytes_down += len(data)
+            if self._opaque_tracker is not None:
+                self._opaque_tracker.on_server_data(data, now)
+        return self.is_opaque
+
+    def catch_up(self) -> None:
+        """Replay all noted data to the engine, and disable the fast path until the next `refresh`."""
+        if self._batch.pairs:
+            self._batch.flush()
+        if self._pending_request is not None:
+            request = self._pending_request
+            self._pending_request = None
+            self.replay((UPSTREAM, request, self._requested_at))
+        elif self.skipped_exchanges:
+            self.replay()
+        elif self.delay_path.shapers is not None:
+            self.delay_path.hand_over()
+        self.is_idle = False
+        self.is_opaque = False
+
+    def refresh(self) -> None:
+        """Ask the engine, which must be up to date, whether the next data may take the fast path."""
+        self.is_idle, self.is_opaque, self._opaque_tracker = self._engine.fast_path_state()
+
+    def replay(self, *reads: tuple[int, bytes, float]) -> None:
+        """Show already forwarded reads to the engine. Each is a direction, the data and its arrival time."""
+        self._engine.skip_exchanges(self.skipped_exchanges)
+        self.skipped_exchanges = 0
+        try:
+            for direction, data, at in reads:
+                if direction == UPSTREAM:
+                    self.stats.bytes_up += len(data)
+                else:
+                    self.stats.bytes_down += len(data)
+                self._owner.execute(self._engine.replay_forwarded(direction, data, at))
+            self.refresh()
+        except Exception:  # A bug on one connection must not stop the rest of the batch.
+            log.exception("a connection could not be followed")
+            self._owner.abort()

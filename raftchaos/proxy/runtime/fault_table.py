@@ -1,0 +1,283 @@
+"""The table of the active faults of all proxies, with their leases and their effects.
+
+Each fault has a unique *key* and depends on one of two *leases*, which are deadlines that the main process keeps
+extending. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method that
+changes the table and takes `now` checks the leases first.
+
+A fault with a *pulse* stays in the table while its schedule switches it on and off. The table has no clock: callers
+pass the time in CLOCK_BOOTTIME seconds.
+
+`PulseSchedule` computes the times at which a pulse switches.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec
+from raftchaos.errors import FaultRefused
+from raftchaos.model.parameters import Pulse
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.stats.effects import Effects, merge_effects
+
+
+@dataclass(frozen=True, slots=True)
+class PulseSchedule:
+    """A cycle of `active` seconds on and `dormant` seconds off, from `starts_at` (CLOCK_BOOTTIME seconds)."""
+
+    starts_at: float
+    active: float
+    dormant: float
+
+    def is_on(self, now: float) -> bool:
+        """Return whether the pulse is on at this time. The moment of a switch belongs to the new state."""
+        return now >= self.starts_at and self._current_cycle(now)[1] < self.active
+
+    def next_switch_at(self, now: float) -> float:
+        """Return the time of the next switch, which is always later than `now`."""
+        if now < self.starts_at:
+            return self.starts_at
+        cycle_start, elapsed = self._current_cycle(now)
+        if elapsed < self.active:
+            return max(cycle_start + self.active, now + _MIN_SWITCH_DELAY_SECONDS)
+        return max(cycle_start + self.active + self.dormant, now + _MIN_SWITCH_DELAY_SECONDS)
+
+    def _current_cycle(self, now: float) -> tuple[float, float]:
+        """Return the start of the current cycle, and the seconds that have elapsed since."""
+        period = self.active + self.dormant
+        elapsed = (now - self.starts_at) % period
+        return now - elapsed, elapsed
+
+
+_MIN_SWITCH_DELAY_SECONDS = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
+
+
+def pulse_schedule(pulse: Pulse | None, injected_at: float) -> PulseSchedule | None:
+    """Return the schedule of a fault that was injected at `injected_at`, or None if it has no pulse."""
+    if pulse is None:
+        return None
+    return PulseSchedule(injected_at + pulse.initial_delay_seconds, pulse.active_seconds, pulse.dormant_seconds)
+
+
+_MAX_ENDED_KEYS: Final = 10_000  # A late request cannot inject one of these ended faults again.
+
+_REPLACED_KEY: Final = ""
+"""The temporary key of a fault that is being replaced, while its successor starts."""
+
+
+@dataclass(frozen=True, slots=True)
+class ActiveFault:
+    """An entry of the fault table."""
+
+    spec: FaultSpec
+    fault: TrafficFault
+    schedule: PulseSchedule | None = None
+    """The schedule of the fault's pulse, or None if the fault is always on."""
+
+    def is_on(self, now: float) -> bool:
+        """Return whether the fault is switched on at this time."""
+        return self.schedule is None or self.schedule.is_on(now)
+
+
+class FaultTable:
+    """The faults of all proxies of the process."""
+
+    def __init__(
+        self,
+        fault_classes: Mapping[str, type[TrafficFault]],
+        on_change: Callable[[str], None],
+        delays: LogHistogram | None = None,
+        bind_to_proxy: Callable[[TrafficFault, str], None] = lambda fault, proxy: None,
+    ) -> None:
+        """Create an empty table.
+
+        Args:
+            fault_classes: The fault classes, by type.
+            on_change: Called with the name of a proxy whenever the table adds or removes one of its faults.
+            delays: The histogram in which all faults record their delays, in milliseconds.
+            bind_to_proxy: Called with each new fault and the name of its proxy. It may raise ValueError.
+        """
+        self._bind_to_proxy = bind_to_proxy
+        self._delays = delays or LogHistogram()
+        self._fault_classes = fault_classes
+        self._on_change = on_change
+        self._active: dict[str, ActiveFault] = {}
+        self._ended_keys: dict[str, None] = {}  # This is an ordered set, oldest first.
+        self._ended_effects: dict[str, Effects] = {}  # The oldest entry comes first.
+        self._lease_ends = dict.fromkeys(LEASES, 0.0)  # A lease that was never granted ends at 0.
+        self.next_expiry = math.inf
+        """The earliest end of a lease on which an active fault depends."""
+
+    # ---- Queries
+
+    def faults_on(self, proxy: str, now: float) -> list[TrafficFault]:
+        """Return the faults that are switched on at a proxy, sorted by `order` and then by time of injection."""
+        faults = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.is_on(now)]
+        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.active_parts(now)]
+
+    def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
+        """Return the active faults whose keys are `<key_prefix>@<proxy>`."""
+        return [active for key, active in self._active.items() if key == f"{key_prefix}@{active.spec.proxy}"]
+
+    def next_switches(self, now: float) -> dict[str, float]:
+        """Return, by proxy, the next time at which a pulse switches or a global fault of an exploration ends."""
+        switch_times: dict[str, float] = {}
+        for active in self._active.values():
+            proxy = active.spec.proxy
+            switch_at = (active.schedule or active.fault).next_switch_at(now)
+            if switch_at != math.inf:
+                switch_times[proxy] = min(switch_at, switch_times.get(proxy, switch_at))
+        return switch_times
+
+    def keys(self) -> list[str]:
+        """Return the sorted keys of the active faults."""
+        return sorted(self._active)
+
+    def active_keys(self) -> dict[str, tuple[str, str]]:
+        """Return the type and the proxy of each fault by key, including pulses that are currently off."""
+        return {key: (active.spec.fault, active.spec.proxy) for key, active in self._active.items()}
+
+    def effects(self) -> dict[str, Effects]:
+        """Return the effects of all active and ended faults, by key."""
+        return {key: self.effect(key) for key in {**self._ended_effects, **self._active}}
+
+    def effect(self, key: str) -> Effects:
+        """Return the effect of one fault, which is empty if the key is unknown."""
+        active = self._active.get(key)
+        return merge_effects([self._ended_effects.get(key, {}), active.fault.effect.report() if active else {}])
+
+    # ---- Leases
+
+    @property
+    def lease_end(self) -> float:
+        """The end of the node's lease, or 0 if none was granted yet."""
+        return self._lease_ends[NODE_LEASE]
+
+    def expire(self, now: float) -> bool:
+        """End the faults whose lease has expired, and return whether there were any."""
+        if now < self.next_expiry:
+            return False
+        self._end([key for key, active in self._active.items() if self._lease_ends[active.spec.lease] <= now])
+        return True
+
+    def extend_lease(self, end: float, now: float, lease: str = NODE_LEASE) -> None:
+        """Extend a lease. If it has already expired, its faults end first."""
+        self.expire(now)
+        self._lease_ends[lease] = max(self._lease_ends[lease], end)
+        self._update_next_expiry()
+
+    # ---- Changes
+
+    def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float) -> None:
+        """Inject a fault, or replace the one with the same key if its parameters differ.
+
+        Args:
+            proxies: The names of the existing proxies.
+
+        Raises:
+            FaultRefused: The fault cannot be injected. An existing fault with its key then stays active.
+        """
+        self._check_lease(spec, now)
+        self.extend_lease(spec.lease_end, now, spec.lease)
+        self._begin(spec, set(proxies), now)
+
+    def replace_all(self, specs: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
+        """Make these the only active faults. Those that are already active continue unchanged.
+
+        Return the reason for each fault that could not be injected, by key.
+        """
+        keys = {spec.key for spec in specs}
+        self.expire(now)
+        self._end([key for key in self._active if key not in keys])
+        refused: dict[str, str] = {}
+        proxy_names = set(proxies)
+        for spec in specs:
+            try:
+                self._check_lease(spec, now)
+                self.extend_lease(spec.lease_end, now, spec.lease)
+                self._begin(spec, proxy_names, now)
+            except FaultRefused as error:
+                refused[spec.key] = str(error)
+        return refused
+
+    def revert(self, *keys: str) -> dict[str, Effects]:
+        """End faults permanently, so that a late request cannot inject them again. Return their effects."""
+        self._end(self._active.keys() & set(keys))
+        for key in keys:
+            self._mark_ended(key)
+        return {key: self._ended_effects.get(key, {}) for key in keys}
+
+    def forget(self, key: str) -> None:
+        """Discard the effect of an ended fault."""
+        self._ended_effects.pop(key, None)
+
+    def on_proxy_removed(self, proxy: str) -> None:
+        """End the faults of a removed proxy."""
+        self._end([key for key, active in self._active.items() if active.spec.proxy == proxy], permanently=False)
+
+    # ---- Internals
+
+    def _check_lease(self, spec: FaultSpec, now: float) -> None:
+        if spec.lease_end <= now:
+            raise FaultRefused(f"{spec.key}: its lease ended {now - spec.lease_end:.3f} s ago")
+
+    def _begin(self, spec: FaultSpec, proxies: set[str], now: float) -> None:
+        key = spec.key
+        previous = self._active.get(key)
+        if previous is not None and previous.spec.is_same_fault(spec):
+            return
+        if spec.key in self._ended_keys:
+            raise FaultRefused(f"{spec.key} is over; a fault does not begin twice")
+        if spec.proxy not in proxies:
+            raise FaultRefused(f"there is no proxy {spec.proxy!r} on this node")
+        fault_class = self._fault_classes.get(spec.fault)
+        if fault_class is None:
+            known_types = ", ".join(sorted(self._fault_classes))
+            raise FaultRefused(f"{spec.fault!r} is not a proxy fault, expected one of {known_types}")
+        try:
+            fault = fault_class.from_parameters(spec.parameters, spec.seed)
+            self._bind_to_proxy(fault, spec.proxy)
+        except ValueError as error:
+            raise FaultRefused(f"{spec.fault}: {error}") from None
+        fault.effect.delays = self._delays
+        fault.spared_probes = spec.spares
+        # The old fault ends after the new one has started, and hands it its queued data.
+        if previous is not None:
+            previous.fault.on_replaced()
+            self._active[_REPLACED_KEY] = self._active.pop(key)
+        self._active[key] = ActiveFault(spec, fault, pulse_schedule(fault.pulse, spec.began or now))
+        self._update_next_expiry()
+        try:
+            self._on_change(spec.proxy)
+        finally:
+            if previous is not None:
+                self._end([_REPLACED_KEY], permanently=False)
+
+    def _end(self, keys: Collection[str], *, permanently: bool = True) -> None:
+        ended = [self._active.pop(key) for key in keys]
+        self._update_next_expiry()
+        for proxy in sorted({active.spec.proxy for active in ended}):
+            # This precedes reading the effects, so that data released now still counts.
+            self._on_change(proxy)
+        for active in ended:
+            key = active.spec.key
+            self._ended_effects[key] = merge_effects([self._ended_effects.pop(key, {}), active.fault.effect.report()])
+            if permanently:
+                self._mark_ended(key)
+        while len(self._ended_effects) > limits.MAX_RETAINED_EFFECTS:
+            del self._ended_effects[next(iter(self._ended_effects))]
+
+    def _update_next_expiry(self) -> None:
+        ends = {self._lease_ends[active.spec.lease] for active in self._active.values()}
+        self.next_expiry = min(ends, default=math.inf)
+
+    def _mark_ended(self, key: str) -> None:
+        self._ended_keys.pop(key, None)
+        self._ended_keys[key] = None
+        while len(self._ended_keys) > _MAX_ENDED_KEYS:
+            del self._ended_keys[next(iter(self._ended_keys))]

@@ -1,0 +1,425 @@
+"""A proxy with its listener, its open connections, and the faults that apply to them.
+
+Most faults act through the engine of each connection. The proxy itself implements those that act earlier:
+`connection_refused` closes the port, and `tls_handshake` delays handshakes or presents a bad certificate.
+
+A proxy that terminates TLS may also read the ClientHello first. It uses the server name to choose among the proxies for
+a pod's outbound calls, and it *passes through*, without decryption, the clients that pin the service's certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol, cast
+
+from raftchaos import limits
+from raftchaos.address import format_address, parse_service
+from raftchaos.clock import Clock
+from raftchaos.core.proxied import ProxySpec
+from raftchaos.errors import RaftchaosError
+from raftchaos.identity.tls_services import UpstreamTls
+from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
+from raftchaos.model.proxy_faults.http_modify import HttpModifyParameters
+from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.engine.commands import Command
+from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.engine.engine import Engine
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.faults.connection_refused import ConnectionRefused
+from raftchaos.proxy.faults.http_modify import HttpModify
+from raftchaos.proxy.faults.tls_handshake import TlsHandshake
+from raftchaos.proxy.runtime.cluster_endpoints import AddressRewritingLayer, ClusterPortMap
+from raftchaos.proxy.runtime.connection import ProxyConnection
+from raftchaos.proxy.runtime.endpoints import SocketEndpoint, reset_on_close
+from raftchaos.proxy.runtime.fast_path import ExchangeBatch
+from raftchaos.proxy.runtime.fault_table import FaultTable
+from raftchaos.proxy.runtime.listener import HandshakeOverride, ProxyListener, RefusalEstimator, TcpResetCounter
+from raftchaos.proxy.runtime.splice import SplicePoller
+from raftchaos.proxy.runtime.timers import TimerHeap
+from raftchaos.proxy.runtime.upstream import (
+    AddressCheck,
+    connect_by_name,
+    connect_transparently,
+    open_original_destination,
+    open_socket,
+)
+from raftchaos.proxy.stats.aggregator import TrafficAggregator
+from raftchaos.proxy.stats.counters import ProxyCounters
+from raftchaos.proxy.tls.alpn import connect_with_alpn
+from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
+from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
+from raftchaos.proxy.tls.starttls import StartTlsProtocol, StartTlsSession
+
+_HTTPS_PORT: Final = 443
+
+log = logging.getLogger("raftchaos.proxy")
+
+
+class SharedResources(Protocol):
+    """The resources that all proxies of the process share."""
+
+    clock: Clock
+    budget: BufferBudget
+    timers: TimerHeap
+    splices: SplicePoller
+    exchange_batch: ExchangeBatch
+    reset_counter: TcpResetCounter
+    passthrough: PassthroughRelay
+    aggregator: TrafficAggregator
+    fault_table: FaultTable
+    proxies: dict[str, ProxyServer]
+
+
+class ProxyServer:
+    """Accepts clients on one port and relays their connections to the upstream service."""
+
+    def __init__(
+        self, spec: ProxySpec, sock: socket.socket, shared: SharedResources, cluster: ClusterPortMap | None
+    ) -> None:
+        self.spec = spec
+        self.cluster = cluster
+        self.sock = sock
+        self.stats = ProxyCounters(shared.aggregator.counters_for(spec.name))
+        host, port, https = parse_service(spec.upstream)
+        self._service_address = host, port
+        self.upstream = None if spec.through else (host, port)
+        self._check_addresses: AddressCheck | None = (
+            partial(cluster.check_addresses, host) if cluster and spec.number else None
+        )
+        self.tls = UpstreamTls(spec.ca, spec.client_certificate) if https else None
+        rewrites_host = https and not spec.certificate  # Clients that speak TLS already use the service's name.
+        self._builtin_faults = (
+            [_host_header_rewriter(host if port == _HTTPS_PORT else format_address(host, port))]
+            if rewrites_host
+            else []
+        )
+        self.faults: list[TrafficFault] = [*self._builtin_faults]
+        self.now = shared.clock.boot
+        self.timers = shared.timers
+        self.splices = shared.splices
+        self.exchange_batch = shared.exchange_batch
+        self._shared = shared
+        # The connections are ordered oldest first. The value says whether one was open at the last `poll_second`.
+        self._connections: dict[ProxyConnection, bool] = {}
+        self.long_lived_connections = 0
+        """The number of connections that were open for the entire last second. Most belong to connection pools."""
+        self._last_connect_error = ""
+        self._is_port_closed = False  # While the port is closed, the kernel refuses all clients.
+        self._previous_connection_total = 0
+        self._refusal_estimator = RefusalEstimator()
+        self._previous_arrival_totals = (0, 0, 0)  # The totals are requests, connections and bytes from clients.
+        tls = TlsTermination(spec.certificate, spec.key, self._on_certificate_rejected) if spec.certificate else None
+        self._starttls_termination = tls if spec.tls else None
+        self._pinning_detector = PinningDetector() if spec.detects_pinning else None
+        self._passthrough_tasks: set[asyncio.Task[None]] = set()  # These relay the clients that reject the certificate.
+        self._reads_client_hello = bool(spec.calls_of or self._pinning_detector)
+        on_pending = self._accept_manually if self._reads_client_hello else None
+        self._listener = ProxyListener(sock, self._create_protocol, None if spec.tls else tls, on_pending)
+        self._handshake_overrides: dict[TlsHandshake, HandshakeOverride] = {}
+
+    async def start(self) -> None:
+        """Start accepting connections."""
+        await self._listener.start()
+
+    async def stop(self) -> None:
+        """Stop accepting, and close the open connections.
+
+        A transparent proxy leaves its connections open, because its clients do not know that there is a proxy.
+        """
+        await self._listener.stop()
+        if not self.spec.through:
+            for connection in list(self._connections):
+                connection.abort()
+            for task in self._passthrough_tasks:
+                task.cancel()
+        self.sock.close()
+        if self.cluster is not None:
+            await self.cluster.wait_until_saved()
+
+    def _create_protocol(self, fingerprint: TlsClientKey | None = None) -> asyncio.Protocol:
+        """Return the asyncio protocol for a newly accepted client."""
+        if self.cluster is not None and self.spec.number:
+            self.upstream = self.cluster.server_at(self.spec.number)
+            if self.upstream is None:
+                return _ResetOnConnect()
+        if self.stats.active >= limits.MAX_PROXY_CONNECTIONS:
+            self.stats.refused += 1
+            self.exchange_batch.flush()
+            self.stats.current_second.record_unserved(http=self.stats.requests > 0)
+            return _ResetOnConnect()
+        connection = ProxyConnection(self, Engine(self.stats, self._shared.budget))
+        connection.client_fingerprint = fingerprint
+        if not self.spec.tls:
+            return connection.client
+        if self._starttls_termination is not None:
+            self._starttls_termination.refresh()
+        context = None if self._starttls_termination is None else self._starttls_termination.context
+        return StartTlsProtocol(connection.client, StartTlsSession(context, connection.engine.add_protocol_note))
+
+    @property
+    def injected_faults(self) -> list[TrafficFault]:
+        """The faults that were last passed to `set_faults`."""
+        return self.faults[len(self._builtin_faults) :]
+
+    def set_faults(self, faults: list[TrafficFault]) -> None:
+        """Replace the active faults, also on the connections that are already open."""
+        new_faults = [fault for fault in faults if fault not in self.faults]
+        self._count_passthrough(new_faults, len(self._passthrough_tasks))
+        self.faults = faults = [*self._builtin_faults, *faults]
+        now = self.now()
+        terminates_tls = bool(self.spec.certificate) and not self.spec.tls
+        handshake_faults = [
+            fault
+            for fault in faults
+            if isinstance(fault, TlsHandshake) and (terminates_tls or not fault.certificate_problem)
+        ]
+        if any(fault not in handshake_faults for fault in self._handshake_overrides):
+            self._listener.end_handshake_delays()
+        self._handshake_overrides = {
+            fault: self._handshake_overrides.get(fault) or self._handshake_override(fault) for fault in handshake_faults
+        }
+        self._update_listener()
+        for connection in list(self._connections):
+            try:
+                connection.set_faults(faults, now)
+            except Exception:  # A bug on one connection must not keep the change from the others.
+                log.exception("the faults on a connection could not be changed, it is closed")
+                connection.abort()
+
+    def _update_listener(self) -> None:
+        """Set the mode of the listener. The port closes once each fault that refuses all clients has met one."""
+        refusing = self._refusing_faults()
+        self._is_port_closed = bool(refusing) and all(fault.may_close_port for fault in refusing)
+        on_pending: Callable[[], None] | None
+        if self._is_port_closed:
+            on_pending = None
+        elif refusing:
+            on_pending = self._refuse_waiting_clients
+        elif self._handshake_overrides or self._reads_client_hello:
+            on_pending = self._accept_manually
+        else:
+            on_pending = None
+        self._listener.set_open(not self._is_port_closed, on_pending)
+
+    def _on_certificate_rejected(self) -> None:
+        """Count a client that has rejected the proxy's certificate."""
+        self.stats.distrusted += 1
+        # The parts of a composite fault share their counters.
+        for effect in {fault.effect for fault in self.faults}:
+            effect.add("distrusted")
+
+    def _handshake_override(self, fault: TlsHandshake) -> HandshakeOverride:
+        """Return the delay or the bad certificate that a fault applies to the clients that it selects."""
+
+        def on_rejected() -> None:
+            fault.effect.add("refused")
+            self._record_unserved(1)
+
+        if not fault.certificate_problem:
+            return fault.delay_seconds, None
+        certificate_path = str(defective_certificate_path(self.spec.certificate, fault.certificate_problem))
+        return 0.0, TlsTermination(certificate_path, certificate_path, on_rejected)
+
+    def _accept_manually(self) -> None:
+        """Accept the waiting connections one by one, for a handshake fault or to read their ClientHello."""
+        self.check_lease(self.now())
+        self._listener.accept_pending(self._route_by_server_name if self._reads_client_hello else self._admit)
+
+    async def _route_by_server_name(self, accepted: socket.socket, address: str) -> None:
+        """Read the ClientHello, and hand the connection to the proxy of the service that it names."""
+        hello = await peek_client_hello(accepted)
+        candidates = [self]
+        if self.spec.calls_of:
+            candidates = [proxy for proxy in self._shared.proxies.values() if proxy.spec.calls_of == self.spec.calls_of]
+        if target := next((proxy for proxy in candidates if proxy._service_address[0].lower() == hello.host), None):
+            await target._admit(accepted, address, (address, hello.fingerprint) if target._pinning_detector else None)
+        elif self.spec.calls_of:
+            for fault in self.faults:
+                fault.effect.add("unmatched")
+            self._pass_through(accepted)
+        else:  # The client uses a name for the proxy, so it cannot expect the service's certificate.
+            await self._admit(accepted, address)
+
+    async def _admit(self, accepted: socket.socket, address: str, fingerprint: TlsClientKey | None = None) -> None:
+        """Serve an accepted connection: pass it through, apply a handshake fault, or do the normal handshake."""
+        # A bad certificate is shown to all clients, including those that pin.
+        shows_bad_certificate = any(tls for _, tls in self._handshake_overrides.values())
+        if (
+            fingerprint
+            and self._pinning_detector
+            and not shows_bad_certificate
+            and self._pinning_detector.should_pass_through(fingerprint, self.now(), bool(self.faults))
+        ):
+            self.stats.unread += 1
+            self._count_passthrough(self.faults, 1)
+            if task := self._pass_through(accepted):
+                self._passthrough_tasks.add(task)
+                task.add_done_callback(self._passthrough_tasks.discard)
+        elif override := next(
+            (override for fault, override in self._handshake_overrides.items() if fault.selects_client(address)), None
+        ):
+            # A client that leaves now does so because of the fault, which says nothing about pinning.
+            await self._listener.admit(accepted, override)
+        elif (
+            not await self._listener.admit(accepted, (0.0, None), partial(self._create_protocol, fingerprint))
+            and fingerprint
+        ):
+            self._record_certificate_trust(fingerprint, trusts=False)
+
+    def _pass_through(self, accepted: socket.socket) -> asyncio.Task[None] | None:
+        to_original_destination = partial(open_original_destination, accepted, self._service_address[1], outgoing=True)
+        return self._shared.passthrough.relay(
+            accepted, partial(open_socket, *self.upstream) if self.upstream else to_original_destination
+        )
+
+    def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
+        """Record whether a departed client trusted the proxy's certificate.
+
+        Pools also close connections that they never used. That is not a rejection if the client has another in use.
+        """
+        if self._pinning_detector is None:
+            return
+        if trusts or any(
+            connection.client_sent_data and connection.client_fingerprint == fingerprint
+            for connection in self._connections
+        ):
+            self._pinning_detector.record_acceptance(fingerprint)
+        elif self._pinning_detector.record_rejection(fingerprint, self.now()):
+            self._count_passthrough(self.faults, 1)
+
+    def _count_passthrough(self, faults: list[TrafficFault], connections: int) -> None:
+        if connections:
+            for fault in faults:
+                fault.effect.add("unread_pinned", connections)
+
+    def _refusing_faults(self) -> list[ConnectionRefused]:
+        return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses_all]
+
+    def _refuse_waiting_clients(self) -> None:
+        """Reset and count the clients that are waiting, which then allows the port to close."""
+        self.check_lease(self.now())
+        refusing = self._refusing_faults()
+        count, refused_sockets = self._listener.accept_for_reset() if refusing else (0, [])
+        if count:
+            self._shared.reset_counter.exclude(count)
+            self.stats.connections += count
+            self._record_unserved(count)
+            for fault in refusing:
+                fault.record_resets(count)
+            self._update_listener()
+        for sock in refused_sockets:  # This comes last, so that a client that retries finds the port closed.
+            sock.close()
+
+    def _record_unserved(self, count: int) -> None:
+        for _ in range(count):
+            self.stats.current_second.record_unserved(http=self.stats.requests > 0)
+
+    def poll_second(self, now: float, resets: int) -> list[float]:
+        """Do the bookkeeping at the end of a second in which the kernel sent `resets` TCP resets.
+
+        Return the age in seconds of the oldest unanswered request of each connection that has one.
+        """
+        self._count_refused(resets)
+        self.long_lived_connections = sum(self._connections.values())
+        self._connections = dict.fromkeys(self._connections, True)
+        return [waited for connection in self._connections if (waited := connection.poll_unanswered(now))]
+
+    def _count_refused(self, resets: int) -> None:
+        new_connections = self.stats.connections - self._previous_connection_total
+        self._previous_connection_total = self.stats.connections
+        if self._is_port_closed:
+            self._record_unserved(self._refusal_estimator.estimate_closed_second(new_connections, resets))
+        else:
+            self._refusal_estimator.record_open_second(new_connections)
+
+    def take_arrivals(self) -> tuple[int, int] | None:
+        """Return the numbers of new requests and connections since the last call, or None while the port is closed.
+
+        If there was no new connection, data from clients on existing ones counts as one.
+        """
+        stats = self.stats
+        previous_totals = self._previous_arrival_totals
+        self._previous_arrival_totals = (stats.requests, stats.connections, stats.bytes_up)
+        requests, connections, bytes_from_clients = (
+            total - previous for total, previous in zip(self._previous_arrival_totals, previous_totals, strict=True)
+        )
+        return None if self._is_port_closed else (requests, connections or min(bytes_from_clients, 1))
+
+    def report(self) -> ProxyStatistics:
+        """Return a snapshot of the counters."""
+        for connection in self._connections:
+            connection.catch_up()
+        return self.stats.report()
+
+    # ---- The ProxyConnectionOwner protocol
+
+    def check_lease(self, now: float) -> None:
+        if now >= self._shared.fault_table.next_expiry and self.faults:
+            self._shared.fault_table.expire(now)
+
+    def on_connection_opened(self, connection: ProxyConnection) -> list[Command]:
+        now = self.now()
+        self.check_lease(now)
+        self._connections[connection] = False
+        self.stats.connections += 1
+        self.stats.active += 1
+        return connection.engine.on_open(self.faults, now, connection.client.address, connection.client.server_name)
+
+    def on_connection_closed(self, connection: ProxyConnection) -> None:
+        if connection in self._connections:
+            del self._connections[connection]
+            self.stats.active -= 1
+            if connection.client_fingerprint and connection.client_sent_data is not None:
+                self._record_certificate_trust(connection.client_fingerprint, trusts=connection.client_sent_data)
+
+    async def connect_upstream(self, endpoint: SocketEndpoint, protocol: str) -> bool:
+        open_upstream = partial(self._open_upstream, endpoint.opposite)
+        protocol_factory = partial(self._upstream_protocol, endpoint)
+        try:
+            await (
+                open_upstream(protocol_factory, None)
+                if self.tls is None
+                else connect_with_alpn(open_upstream, self.tls, protocol, protocol_factory)
+            )
+        except (OSError, TimeoutError, RaftchaosError) as error:
+            self.stats.upstream_errors += 1
+            if self.tls is not None and str(error) != self._last_connect_error:  # Log it once, not for every client.
+                self._last_connect_error = str(error)
+                log.warning(
+                    "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no response"
+                )
+            return False
+        return True
+
+    async def _open_upstream(
+        self, client: SocketEndpoint, protocol_factory: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None
+    ) -> None:
+        if self.upstream is not None:
+            await connect_by_name(protocol_factory, *self.upstream, tls, self._check_addresses)
+        # A transparent proxy connects to the client's original destination.
+        elif client.transport is not None:
+            await connect_transparently(protocol_factory, client.transport.get_extra_info("socket"), self.spec, tls)
+
+    def _upstream_protocol(self, endpoint: SocketEndpoint) -> asyncio.Protocol:
+        if self.cluster is None or self.upstream is None:
+            return endpoint
+        return AddressRewritingLayer(endpoint, self.cluster, self.upstream[0])
+
+
+def _host_header_rewriter(host: str) -> TrafficFault:
+    """Return a fault that sets the `Host` header to the service's name, because clients send the proxy's name."""
+    return HttpModify(HttpModifyParameters(direction="upstream", set_headers={"Host": host}), 0)
+
+
+class _ResetOnConnect(asyncio.Protocol):
+    """Resets a connection that exceeds the limit, or that arrives at a spare cluster port without a server."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        accepted = cast(asyncio.Transport, transport)
+        reset_on_close(accepted)
+        accepted.abort()

@@ -1,0 +1,16 @@
+"""Measurements of the traffic that passes through the proxies, and of what faults do to it.
+
+Requests are measured as the client experiences them, including the delays and errors that faults add. Each request is
+counted when it ends, by *endpoint*: its method and its path, with identifiers replaced by `{id}`. Once per second, the
+counts of all proxies are combined into a *traffic bucket*, which the main process fetches.
+
+An *operation* is a database command or query, counted by its name. An *effect* is the set of named counters in which a
+fault records what it has done.
+
+- `counters` holds the totals of one proxy, and the outcomes of its requests in the current second.
+- `aggregator` builds the traffic buckets and keeps the totals of the process.
+- `command_timer` measures the latency of the operations on one connection.
+- `effects` defines effects and adds them up.
+
+The main process imports `effects`, so this module must not import the others.
+"""

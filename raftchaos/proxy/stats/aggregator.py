@@ -1,0 +1,253 @@
+"""Aggregates the counters of all proxies into one traffic bucket per second.
+
+A traffic bucket (`raftchaos.core.measures.cells`) holds the request counts, errors and latency histograms of one
+second. The aggregator also keeps running totals since the start of the process. Both limit the number of distinct
+names, and count the rest as `OTHER`.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.core.measures.cells import (
+    ALL_ENDPOINTS,
+    CONTROL,
+    OTHER,
+    RATE_LIMITED,
+    REQUEST,
+    SAMPLED,
+    PendingRequests,
+    RequestGroup,
+    RequestTotals,
+    TrafficBucket,
+)
+from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.measures.operations import OTHER_OPERATIONS, Operation, merge_operations, sort_by_requests
+from raftchaos.core.measures.traffic import TrafficTotals, status_class
+from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.stats.counters import STATUS_STRIDE, OutcomeCounts, SecondCounters, is_failure
+from raftchaos.proxy.stats.effects import Effects
+
+CONNECTION_EVENT_TYPE: Final = "connection"
+"""The event type of a connection that turned out to speak HTTP/2 or became a WebSocket."""
+
+
+class TrafficAggregator:
+    """Builds the traffic bucket of each second. It has no clock: the caller says when a second is over."""
+
+    def __init__(self) -> None:
+        self._counters_by_proxy: dict[str, SecondCounters] = {}
+        self._removed_proxies: set[str] = set()
+        self._previous_effects: dict[str, Effects] = {}
+        self._fault_types: dict[str, str] = {}
+        self.traffic = TrafficTotals()
+        """The totals of all buckets so far."""
+        # This has the endpoints with their own entry in `traffic.affected`.
+        self._last_touched_at: dict[str, int] = {}
+        self._operation_last_seen_at: dict[tuple[str, str], int] = {}  # The key is the proxy and the operation's name.
+
+    def counters_for(self, name: str) -> SecondCounters:
+        """Return the counters of a proxy, creating them if necessary."""
+        self._removed_proxies.discard(name)
+        return self._counters_by_proxy.setdefault(name, SecondCounters())
+
+    def remove_proxy(self, name: str) -> None:
+        """Forget a proxy after the current second, whose bucket still includes its counts."""
+        self._removed_proxies.add(name)
+
+    def register_fault(self, key: str, fault_type: str) -> None:
+        """Remember the type of an injected fault, so that its effects can be counted as events."""
+        self._fault_types[key] = fault_type
+
+    def close_second(
+        self, at: int, effects: Mapping[str, Effects], waited: Mapping[str, Sequence[float]] | None = None
+    ) -> TrafficBucket:
+        """Return the bucket of the second that has just ended, and reset the counters.
+
+        Args:
+            at: The wall-clock time at which the second began.
+            effects: The cumulative effects of all faults, by key.
+            waited: For each proxy, the seconds for which the oldest request of each connection has been unanswered.
+        """
+        bucket = TrafficBucket(at)
+        endpoints: dict[str, OutcomeCounts] = {}
+        groups: dict[bool, OutcomeCounts] = {}
+        operations: list[Operation] = []
+        for name, counts in self._counters_by_proxy.items():
+            self._add_proxy(bucket, name, counts, (waited or {}).get(name, ()))
+            opaque = {
+                f"{protocol.upper()} {name}": outcomes for protocol, outcomes in counts.opaque.items() if outcomes
+            }
+            for endpoint, outcomes in (counts.by_endpoint | opaque).items():
+                _merge_outcomes(endpoints.setdefault(endpoint, defaultdict(int)), outcomes)
+            for sampled, outcomes in counts.by_sample_membership.items():
+                _merge_outcomes(groups.setdefault(sampled, defaultdict(int)), outcomes)
+            for endpoint, count in counts.touched.items():
+                self._update_touched_totals(endpoint, count, at)
+            operations += (
+                Operation(name, operation_name, *_summarize(outcomes))
+                for operation_name, outcomes in counts.operations.items()
+            )
+            counts.clear()
+        for name in self._removed_proxies:
+            self._counters_by_proxy.pop(name, None)
+        self._removed_proxies.clear()
+        _add_endpoints(bucket, endpoints)
+        self._add_fault_events(bucket, effects)
+        self._update_totals(bucket)
+        self._add_operations(bucket, sort_by_requests(operations))
+        bucket.groups = {SAMPLED if sampled else CONTROL: _summarize(outcomes) for sampled, outcomes in groups.items()}
+        bucket.unsampled = bucket.counts.get("type", {}).get(REQUEST, (0, 0))[0] - len(bucket.samples)
+        return bucket
+
+    def _add_proxy(self, bucket: TrafficBucket, name: str, counts: SecondCounters, waited: Sequence[float]) -> None:
+        """Add the requests of one proxy to the bucket."""
+        http_outcomes: OutcomeCounts = defaultdict(int)
+        for outcomes in counts.by_endpoint.values():
+            _merge_outcomes(http_outcomes, outcomes)
+        for key, count in http_outcomes.items():
+            status = key // STATUS_STRIDE
+            self.traffic.requests[status_class(status)] += count
+            if status:
+                _add_count(bucket, "status", _status_label(bucket, status), count, count * is_failure(status))
+        requests, errors, latencies = _summarize(http_outcomes)
+        calls, failed_calls = counts.http2_calls
+        protocols = {"http": (requests - calls, errors - failed_calls), "http2": (calls, failed_calls)}
+        for protocol, outcomes in counts.opaque.items():
+            exchanges, failures, opaque_latencies = _summarize(outcomes)
+            requests = requests + exchanges
+            errors = errors + failures
+            latencies.merge(opaque_latencies)
+            protocols[protocol] = (exchanges, failures)
+        for protocol, (events, failures) in protocols.items():
+            if events:
+                _add_count(bucket, "protocol", protocol, events, failures)
+        for protocol, count in counts.upgrades.items():
+            _add_count(bucket, "type", CONNECTION_EVENT_TYPE, count)
+            _add_count(bucket, "protocol", protocol, count)
+        if requests or waited:
+            totals = RequestTotals(requests, errors, latencies, PendingRequests.from_ages(waited))
+            if len(bucket.proxies) < limits.MAX_PROXIES:  # some may have been removed in this second
+                bucket.proxies[name] = totals
+            bucket.waiting = bucket.waiting.plus(totals.waiting)
+        free_slots = limits.MAX_BUCKET_SAMPLES - len(bucket.samples)
+        bucket.samples += [{**sample, "at": float(bucket.at)} for sample in counts.samples[:free_slots]]
+
+    def _update_totals(self, bucket: TrafficBucket) -> None:
+        traffic = self.traffic
+        traffic.oldest = bucket.waiting.oldest
+        for protocol, (count, _) in bucket.counts.get("protocol", {}).items():
+            traffic.protocols[protocol] = traffic.protocols.get(protocol, 0) + count
+        traffic.rate_limited += bucket.counts.get("type", {}).get(RATE_LIMITED, (0, 0))[0]
+        if ALL_ENDPOINTS in bucket.latencies:
+            traffic.observed.merge(bucket.latencies[ALL_ENDPOINTS])
+
+    def _update_touched_totals(self, endpoint: str, count: int, at: int) -> None:
+        """Add to the total of affected requests for an endpoint.
+
+        If all entries are taken, a new endpoint evicts one that has been idle for long enough, or else counts as
+        `OTHER`.
+        """
+        affected = self.traffic.affected
+        last_touched_at = self._last_touched_at
+        if endpoint not in last_touched_at and len(last_touched_at) >= limits.MAX_ENDPOINT_SERIES:
+            idlest = min(last_touched_at, key=last_touched_at.__getitem__)
+            if at - last_touched_at[idlest] < limits.EVENT_NAME_IDLE_TIMEOUT:
+                endpoint = OTHER
+            else:
+                del last_touched_at[idlest], affected[idlest]
+        if endpoint != OTHER:
+            last_touched_at[endpoint] = at
+        affected[endpoint] = affected.get(endpoint, 0) + count
+
+    def _add_operations(self, bucket: TrafficBucket, operations: Sequence[Operation]) -> None:
+        """Add the operations to the bucket and to the totals.
+
+        When the totals are full, they evict names that have been idle for long, such as the statements of a migration.
+        """
+        if not operations:
+            return
+        bucket.operations = merge_operations(operations)
+        last_seen_at = (
+            self._operation_last_seen_at
+            | {(operation.proxy, operation.name): bucket.at for operation in operations}
+            | {(OTHER_OPERATIONS, OTHER_OPERATIONS): bucket.at}
+        )
+        retained = self.traffic.operations
+        if len(retained) >= limits.MAX_OPERATION_NAMES:
+            retained = [
+                operation
+                for operation in retained
+                if bucket.at - last_seen_at[operation.proxy, operation.name] < limits.EVENT_NAME_IDLE_TIMEOUT
+            ]
+        self.traffic.operations = merge_operations(retained, operations)
+        self._operation_last_seen_at = {
+            (operation.proxy, operation.name): last_seen_at[operation.proxy, operation.name]
+            for operation in self.traffic.operations
+        }
+
+    def _add_fault_events(self, bucket: TrafficBucket, effects: Mapping[str, Effects]) -> None:
+        """Add the growth of each fault's effect since the previous bucket, as events."""
+        self._fault_types = {key: fault_type for key, fault_type in self._fault_types.items() if key in effects}
+        for key, fault_type in self._fault_types.items():
+            count = _event_count(fault_type, effects[key]) - _event_count(
+                fault_type, self._previous_effects.get(key, {})
+            )
+            if count > 0:
+                _add_count(bucket, "type", FAULTS[fault_type].event_type, count)
+                _add_count(bucket, "fault", fault_type, count)
+        self._previous_effects = dict(effects)
+
+
+def _add_endpoints(bucket: TrafficBucket, endpoints: Mapping[str, OutcomeCounts]) -> None:
+    """Add the busiest endpoints to the bucket by name, and the rest as `OTHER`."""
+    busiest_first = sorted(endpoints.items(), key=lambda item: -sum(item[1].values()))
+    all_latencies = LogHistogram()
+    for rank, (endpoint, outcomes) in enumerate(busiest_first):
+        name = endpoint if rank < limits.MAX_EVENT_ENDPOINTS else OTHER
+        requests, errors, latencies = _summarize(outcomes)
+        _add_count(bucket, "type", REQUEST, requests, errors)
+        _add_count(bucket, "endpoint", name, requests, errors)
+        all_latencies.merge(latencies)
+        if latencies.counts:
+            bucket.latencies.setdefault(name, LogHistogram()).merge(latencies)
+    if all_latencies.counts:
+        bucket.latencies[ALL_ENDPOINTS] = all_latencies
+
+
+def _merge_outcomes(total: OutcomeCounts, outcomes: OutcomeCounts) -> None:
+    for key, count in outcomes.items():
+        total[key] += count
+
+
+def _summarize(outcomes: OutcomeCounts) -> RequestGroup:
+    """Return the number of requests, the number of errors and the latency histogram of the outcomes."""
+    requests = errors = 0
+    latencies = LogHistogram()
+    for key, count in outcomes.items():
+        status, latency_bucket = divmod(key, STATUS_STRIDE)
+        requests += count
+        errors += count * is_failure(status)
+        if status:
+            latencies.counts[latency_bucket] = latencies.counts.get(latency_bucket, 0) + count
+    return RequestGroup(requests, errors, latencies)
+
+
+def _add_count(bucket: TrafficBucket, dimension: str, name: str, events: int, errors: int = 0) -> None:
+    counts = bucket.counts.setdefault(dimension, {})
+    previous = counts.get(name, (0, 0))
+    counts[name] = (previous[0] + events, previous[1] + errors)
+
+
+def _status_label(bucket: TrafficBucket, status: int) -> str:
+    """Return the name under which to count a status, which is `OTHER` once the bucket has too many statuses."""
+    status_counts = bucket.counts.get("status", {})
+    name = str(status)
+    return name if name in status_counts or len(status_counts) < limits.MAX_EVENT_STATUSES else OTHER
+
+
+def _event_count(fault_type: str, effect: Mapping[str, int]) -> int:
+    return effect.get(FAULTS[fault_type].event_counter, 0)

@@ -1,0 +1,77 @@
+"""Measures the latency of database commands and queries by name, for protocols that respond in request order."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from raftchaos import limits
+from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.proxy.stats.counters import SecondCounters
+
+
+class CommandTimer:
+    """Matches the responses of one connection to its requests, and records their latencies.
+
+    The protocol filter calls `on_request` for each request that will get a response, and `on_response` when that
+    response is complete. The latency is recorded only in `on_sent`, so that it includes the delays of faults.
+    """
+
+    __slots__ = ("_unsent_responses", "counts", "now", "pending")
+
+    def __init__(self) -> None:
+        self.counts: SecondCounters | None = None
+        """The counters of the connection's proxy."""
+        self.now = 0.0
+        """The arrival time of the data that the protocol filter is parsing."""
+        self.pending: deque[tuple[str, float, int]] = deque()
+        """The requests without a response, oldest first, each as its name, its arrival time and a repeat count."""
+        # Each entry is the name, the time of the request, whether it failed, and the time of the response.
+        self._unsent_responses: deque[tuple[str, float, bool, float]] = deque()
+
+    def on_request(self, name: str) -> None:
+        """Record a request from the client.
+
+        `name` must not contain any values from the request. An empty name marks a request that gets a response but is
+        not counted. Beyond `limits.PROXY_PIPELINE` pending requests, new ones are merged into the last entry: they
+        share its time, and the entry loses its name if theirs differs.
+        """
+        if len(self.pending) < limits.MAX_PIPELINED_REQUESTS:
+            self.pending.append((name, self.now, 1))
+        else:
+            last_name, requested_at, count = self.pending.pop()
+            self.pending.append((name if name == last_name else OTHER_OPERATIONS, requested_at, count + 1))
+
+    def on_response(self, *, failed: bool) -> None:
+        """Record the response to the oldest pending request, if there is one. `failed` means that it is an error."""
+        if not self.pending:
+            return
+        name, requested_at, count = self.pending.popleft()
+        if count > 1:
+            self.pending.appendleft((name, requested_at, count - 1))
+        if name:
+            if len(self._unsent_responses) >= limits.MAX_PIPELINED_REQUESTS:
+                self.on_sent(self.now, everything=False)
+            self._unsent_responses.append((name, requested_at, failed, self.now))
+
+    def on_sent(self, now: float, *, everything: bool) -> None:
+        """Record the latencies of the responses that are being sent to the client.
+
+        These are all responses so far if `everything` is true, and otherwise the oldest ones that arrived together.
+        """
+        responses = self._unsent_responses
+        oldest_arrival = responses[0][3] if responses else 0.0
+        while responses and (everything or responses[0][3] == oldest_arrival):
+            name, requested_at, failed, _ = responses.popleft()
+            if self.counts is not None:
+                self.counts.record_operation(name, now - requested_at, failed=failed)
+
+    def abandon_all(self) -> None:
+        """Count all requests whose response has not reached the client as failed. The connection has closed."""
+        unanswered = [(name, 1) for name, *_ in self._unsent_responses] + [
+            (name, count) for name, _, count in self.pending
+        ]
+        self._unsent_responses.clear()
+        self.pending.clear()
+        for name, count in unanswered:
+            if name and self.counts is not None:
+                self.counts.record_abandoned_operations(name, count)

@@ -1,0 +1,286 @@
+"""Termination or refusal of TLS that is negotiated inside PostgreSQL's or MySQL's protocol, as with STARTTLS.
+
+This layer sits directly on the client's socket. The rest of the proxy and the server see a connection on which TLS was
+never requested. See "SSL Session Encryption" in PostgreSQL's protocol documentation, and "Connection Phase" in MySQL's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Callable
+from typing import Any, Final, cast
+
+from raftchaos import limits
+from raftchaos.proxy.runtime.endpoints import SocketEndpoint
+
+_POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
+_POSTGRESQL_GSSENC_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x30"
+_POSTGRESQL_REQUEST_BYTES: Final = 8
+
+_MYSQL_CLIENT_SSL: Final = 0x08
+"""The CLIENT_SSL flag within the second byte of MySQL's capability flags."""
+_MYSQL_HANDSHAKE_MARKER: Final = b"\0\0\x0a"
+"""Bytes 2 to 4 of the initial handshake: the high byte of its length, sequence ID 0 and protocol version 10."""
+_MYSQL_SERVER_FLAG_OFFSET: Final = 15
+"""The distance from the NUL that ends the server's version to the byte with CLIENT_SSL.
+
+In between are the connection ID, eight bytes of salt, a filler and the first byte of the capability flags.
+"""
+_MYSQL_HEADER_BYTES: Final = 4
+_MYSQL_SEQUENCE_ID_INDEX: Final = 3
+_MYSQL_CLIENT_FLAG_INDEX: Final = 5
+"""The index of the byte with CLIENT_SSL in the client's SSLRequest and HandshakeResponse packets."""
+_MAX_LOGIN_PACKET_BYTES: Final = 64 * 1024
+
+
+class StartTlsSession:
+    """The sans-I/O state of the TLS negotiation and encryption on one connection."""
+
+    def __init__(self, context: ssl.SSLContext | None, add_protocol_note: Callable[[str, str], None]) -> None:
+        """Create the session for a new connection.
+
+        Args:
+            context: The server context with which to terminate TLS, or None to refuse TLS.
+            add_protocol_note: Called with the protocol's name and either `tls_ended` or `tls_refused`.
+        """
+        self._context = context
+        self._add_protocol_note = add_protocol_note
+        self._tls: ssl.SSLObject | None = None
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._requests_seen: set[bytes] = set()
+        self._client_buffer = b""
+        self._server_buffer = b""
+        # Each handler consumes its buffer and returns the bytes to forward. None means that data passes unchanged.
+        self._client_handler: Callable[[], bytes] | None = self._handle_postgresql_request
+        self._server_handler: Callable[[], bytes] | None = self._handle_mysql_handshake
+
+    def from_client(self, data: bytes) -> bytes:
+        """Consume data from the client, and return the plaintext for the server.
+
+        Afterward, `take_client_output` returns any reply to the client.
+
+        Raises:
+            ssl.SSLError: TLS has failed, or the login is too long.
+        """
+        if self._tls is not None:
+            self._incoming.write(data)
+            data = self._read_plaintext(self._tls)
+        if self._client_handler is None:
+            return data
+        self._client_buffer += data
+        if len(self._client_buffer) > _MAX_LOGIN_PACKET_BYTES + limits.PROXY_BUFFER_BYTES:
+            raise ssl.SSLError("the login is too long")
+        return self._client_handler()
+
+    def from_server(self, data: bytes) -> bytes:
+        """Consume plaintext from the server, and return the bytes for the client.
+
+        Raises:
+            ssl.SSLError: TLS has failed, or the login is too long.
+        """
+        if self._server_handler is not None:
+            self._server_buffer += data
+            data = self._server_handler()
+        if self._tls is None:
+            return data
+        if data:
+            self._tls.write(data)
+        return self.take_client_output()
+
+    def take_client_output(self) -> bytes:
+        """Remove and return the bytes that are waiting to be sent to the client."""
+        return self._outgoing.read()
+
+    def close_notify(self) -> bytes:
+        """Return the TLS close_notify alert, which tells the client that the data was not truncated."""
+        if self._tls is not None:
+            with contextlib.suppress(ssl.SSLError):  # Do not wait for the client's own close_notify.
+                self._tls.unwrap()
+        return self.take_client_output()
+
+    def _read_plaintext(self, tls: ssl.SSLObject) -> bytes:
+        chunks = []
+        with contextlib.suppress(ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+            while data := tls.read(limits.PROXY_BUFFER_BYTES):
+                chunks.append(data)
+        return b"".join(chunks)
+
+    def _start_tls(self, protocol: str, context: ssl.SSLContext) -> bytes:
+        """Treat the buffered and all further client data as TLS, and return any plaintext for the server."""
+        self._add_protocol_note(protocol, "tls_ended")
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        data = self._client_buffer
+        self._client_buffer = b""
+        return self.from_client(data)
+
+    def _pass_through(self) -> bytes:
+        """Stop inspecting the client's data, and return what is buffered."""
+        data = self._client_buffer
+        self._client_buffer = b""
+        self._client_handler = None
+        return data
+
+    # ---- PostgreSQL: the client requests encryption, and the server responds with S or N.
+
+    def _handle_postgresql_request(self) -> bytes:
+        """Respond to SSLRequest and GSSENCRequest, and let any other first message through."""
+        for _ in range(2):  # A client requests each of the two kinds of encryption at most once.
+            request = self._client_buffer[:_POSTGRESQL_REQUEST_BYTES]
+            if request not in (_POSTGRESQL_SSL_REQUEST, _POSTGRESQL_GSSENC_REQUEST) or request in self._requests_seen:
+                break
+            self._requests_seen.add(request)
+            self._client_buffer = self._client_buffer[_POSTGRESQL_REQUEST_BYTES:]
+            self._server_handler = None
+            if request == _POSTGRESQL_SSL_REQUEST and self._context is not None:
+                self._outgoing.write(b"S")
+                self._client_handler = None
+                return self._start_tls("postgresql", self._context)
+            self._outgoing.write(b"N")
+            if request == _POSTGRESQL_SSL_REQUEST:
+                self._add_protocol_note("postgresql", "tls_refused")
+        # The two requests differ only in their last byte.
+        may_become_request = _POSTGRESQL_SSL_REQUEST[:-1].startswith(self._client_buffer)
+        return b"" if may_become_request else self._pass_through()
+
+    # ---- MySQL: the server offers TLS, and the client accepts with an SSLRequest, which the server never sees.
+
+    def _handle_mysql_handshake(self) -> bytes:
+        """Set or clear CLIENT_SSL in the server's initial handshake, and let any other first message through."""
+        data = self._server_buffer
+        is_handshake = _MYSQL_HANDSHAKE_MARKER.startswith(data[2:5])
+        if is_handshake and len(data) < max(5, _MYSQL_HEADER_BYTES + int.from_bytes(data[:2], "little")):
+            return b""
+        self._server_buffer = b""
+        self._server_handler = None
+        flag_index = data.find(b"\0", 5) + _MYSQL_SERVER_FLAG_OFFSET
+        if not is_handshake or not _MYSQL_SERVER_FLAG_OFFSET < flag_index < len(data):
+            return data
+        if self._context is not None:
+            self._client_handler = self._handle_mysql_ssl_request
+        elif data[flag_index] & _MYSQL_CLIENT_SSL:
+            self._add_protocol_note("mysql", "tls_refused")
+        flags = data[flag_index] & ~_MYSQL_CLIENT_SSL if self._context is None else data[flag_index] | _MYSQL_CLIENT_SSL
+        return data[:flag_index] + bytes([flags]) + data[flag_index + 1 :]
+
+    def _handle_mysql_ssl_request(self) -> bytes:
+        """Start TLS if the client's first packet is an SSLRequest, and let it through otherwise."""
+        data = self._client_buffer
+        size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
+        if len(data) < max(_MYSQL_CLIENT_FLAG_INDEX + 1, size):
+            return b""
+        if not data[_MYSQL_CLIENT_FLAG_INDEX] & _MYSQL_CLIENT_SSL or self._context is None:
+            return self._pass_through()
+        self._client_buffer = data[size:]
+        self._client_handler = self._renumber_client_packets
+        self._server_handler = self._renumber_server_packets
+        return self._start_tls("mysql", self._context)
+
+    def _renumber_client_packets(self) -> bytes:
+        """Decrement the sequence IDs of the client's login packets, since the server never saw the SSLRequest."""
+        output = b""
+        while (packet := _first_mysql_packet(self._client_buffer)) is not None:
+            self._client_buffer = self._client_buffer[len(packet) :]
+            packet[_MYSQL_SEQUENCE_ID_INDEX] = (packet[_MYSQL_SEQUENCE_ID_INDEX] - 1) % 256
+            is_handshake_response = packet[_MYSQL_SEQUENCE_ID_INDEX] == 1
+            if is_handshake_response and len(packet) > _MYSQL_CLIENT_FLAG_INDEX:
+                packet[_MYSQL_CLIENT_FLAG_INDEX] &= ~_MYSQL_CLIENT_SSL
+            output += packet
+        return output
+
+    def _renumber_server_packets(self) -> bytes:
+        """Increment the sequence IDs of the server's packets until the login is complete."""
+        output = b""
+        while self._server_handler is not None and (packet := _first_mysql_packet(self._server_buffer)) is not None:
+            self._server_buffer = self._server_buffer[len(packet) :]
+            packet[_MYSQL_SEQUENCE_ID_INDEX] = (packet[_MYSQL_SEQUENCE_ID_INDEX] + 1) % 256
+            output += packet
+            packet_type = bytes(packet[_MYSQL_HEADER_BYTES : _MYSQL_HEADER_BYTES + 1])
+            if packet_type in (b"\0", b"\xff"):  # An OK or ERR packet ends the login.
+                output += self._server_buffer
+                self._server_buffer = b""
+                self._server_handler = None
+                self._client_handler = self._pass_through
+        return output
+
+
+def _first_mysql_packet(data: bytes) -> bytearray | None:
+    """Return the first MySQL packet in `data`, or None if it is incomplete.
+
+    Raises:
+        ssl.SSLError: The packet is too large to be part of a login.
+    """
+    size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
+    if size > _MAX_LOGIN_PACKET_BYTES:
+        raise ssl.SSLError("the login is too long")
+    return bytearray(data[:size]) if len(data) >= size else None
+
+
+class StartTlsProtocol(asyncio.Protocol):
+    """The asyncio protocol of the client's socket, which passes plaintext on to the client's endpoint."""
+
+    def __init__(self, endpoint: SocketEndpoint, session: StartTlsSession) -> None:
+        self._endpoint = endpoint
+        self._session = session
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._plaintext_transport = _PlaintextTransport(self._transport, self._session)
+        self._endpoint.connection_made(cast(asyncio.Transport, self._plaintext_transport))
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            data = self._session.from_client(data)
+        except ssl.SSLError:
+            self._plaintext_transport.close()
+            return
+        if reply := self._session.take_client_output():
+            self._transport.write(reply)
+        if data:
+            self._endpoint.data_received(data)
+
+    def eof_received(self) -> bool:
+        return self._endpoint.eof_received()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._endpoint.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._endpoint.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._endpoint.resume_writing()
+
+
+class _PlaintextTransport:
+    """The transport through which the client's endpoint writes plaintext."""
+
+    def __init__(self, transport: asyncio.Transport, session: StartTlsSession) -> None:
+        self._transport = transport
+        self._session = session
+
+    def write(self, data: bytes) -> None:
+        """Send data to the client, encrypted if TLS has started."""
+        try:
+            self._transport.write(self._session.from_server(data))
+        except ssl.SSLError:  # For example, the server sent data before the TLS handshake was complete.
+            self._transport.abort()
+
+    def close(self) -> None:
+        """Send close_notify, and close the socket once its buffer is flushed."""
+        if not self._transport.is_closing():
+            self._transport.write(self._session.close_notify())
+        self._transport.close()
+
+    def can_write_eof(self) -> bool:
+        """Return False, because this transport does not support half-closing TLS."""
+        return False
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Report the extra key `rewritten`, which tells the proxy not to use the socket directly."""
+        return True if name == "rewritten" else self._transport.get_extra_info(name, default)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
