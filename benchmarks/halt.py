@@ -31,7 +31,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.report import machine, show, table
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.network import nftables
-from raftchaos.faults.network.rules import TABLE_PREFIX
+from raftchaos.faults.network.ruleset import TABLE_PREFIX
 from raftchaos.proxy.control.protocol import call_all
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
@@ -143,7 +143,7 @@ def _post(caller: http.client.HTTPConnection, path: str, body: dict[str, Any]) -
 
 def _kill_all(node: Node) -> None:
     """Everything of the peer but the reaper, main first."""
-    others = [one for one in node.peer.children() if "raftchaos.faults.reaper" not in one.cmdline()]
+    others = [one for one in node.peer.children() if "raftchaos.faults.reaper.main" not in one.cmdline()]
     node.peer.kill()
     for process in others:
         with contextlib.suppress(psutil.NoSuchProcess):

@@ -27,8 +27,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import psutil
 
 from benchmarks.report import machine, quantiles, show, table
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import process_start_time
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.subprocesses.launch import PeerProcess, free_port
 
 FOLDERS = {"disk": None, "memory": "/dev/shm"}

@@ -217,7 +217,7 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
 def _revert_offline(data_dir: Path | None, output: str) -> None:
     """Revert every fault in the undo journal of a local data directory, without a peer."""
     from raftchaos.config import find_local_data_dir
-    from raftchaos.faults.by_hand import revert_all
+    from raftchaos.faults.journal.offline_revert import revert_all
 
     folder = absolute_path(data_dir) if data_dir else find_local_data_dir()
     outcome = revert_all(folder)

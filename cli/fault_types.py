@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.cli.output import escape, format_value, show, table
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from raftchaos.model.described import fault_type_to_dict, sort_by_symptom
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
@@ -12,7 +12,7 @@ from raftchaos.records.record import to_plain
 
 def list_types(output: str) -> None:
     """Print all fault types and built-in scenarios."""
-    unsupported_reasons = {name: needs.unsupported_reason(fault.needs) for name, fault in FAULTS.items()}
+    unsupported_reasons = {name: capabilities.unsupported_reason(fault.needs) for name, fault in FAULTS.items()}
     faults = table("users see", "fault", "kind", "here", "what it does")
     previous_symptom = ""
     for fault in sort_by_symptom(FAULTS.values()):
@@ -48,15 +48,15 @@ def list_types(output: str) -> None:
 def show_type(name: str, output: str) -> None:
     """Print one fault type with its parameters and requirements."""
     fault = FAULTS[name]
-    data = {**fault_type_to_dict(fault), "whyNot": needs.unsupported_reason(fault.needs) or ""}
+    data = {**fault_type_to_dict(fault), "whyNot": capabilities.unsupported_reason(fault.needs) or ""}
     rows = table("parameter", "default", "meaning")
     for parameter in data["parameters"]:
         default = "required" if parameter["required"] else format_value(parameter["default"])
         rows.add_row(parameter["name"], escape(default), escape(parameter["description"]))
     lines = [f"[bold]{name}[/] ({data['kind']}): {escape(data['summary'])}"]
     for need in fault.needs:
-        requirement = needs.REQUIREMENTS[need]
-        missing = needs.check_requirement(need)
+        requirement = capabilities.REQUIREMENTS[need]
+        missing = capabilities.check_requirement(need)
         availability = f"[red]{escape(missing)}[/] ({escape(requirement.remedy)})" if missing else "here"
         lines.append(f"needs {escape(requirement.meaning)}: {availability}")
     if fault.protocol:

@@ -36,7 +36,8 @@ from raftchaos.core.history import FinishedTask
 from raftchaos.core.proxied import AnnouncedServers
 from raftchaos.core.state import HaltRecord
 from raftchaos.core.task_records import TaskRecord
-from raftchaos.faults import undo_plan, undo_records
+from raftchaos.faults.journal import plan
+from raftchaos.faults.journal import records as journal_records
 from raftchaos.model import probes
 from raftchaos.model.api.access import AuditLine
 from raftchaos.model.faults import FAULTS
@@ -207,12 +208,12 @@ def _commands() -> dict[str, str]:
 
 
 def _undo_journal() -> dict[str, str]:
-    record = undo_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"touched": 1},))
+    record = journal_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"touched": 1},))
     parts: dict[str, str] = {}
-    for _, body in sealed.iter_records(undo_records.encode_record(record), 0):
+    for _, body in sealed.iter_records(journal_records.encode_record(record), 0):
         entry = msgpack.unpackb(body)
         parts |= _describe_sample(entry["t"], entry)
-    for step in ("proxy.revert", undo_plan.PLUGIN_STEP_PREFIX, *undo_plan._STEP_HANDLERS, *undo_plan._BATCH_HANDLERS):
+    for step in ("proxy.revert", plan.PLUGIN_STEP_PREFIX, *plan._STEP_HANDLERS, *plan._BATCH_HANDLERS):
         parts[f"step:{step}"] = "exists"
     return parts
 

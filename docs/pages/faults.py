@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.faults.needs import REQUIREMENTS
+from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.model.described import render_catalog_page
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES

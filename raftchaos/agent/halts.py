@@ -26,7 +26,7 @@ from raftchaos.model.api.cluster import HaltAnswer
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.record import PeerMessage, Text
-from raftchaos.subprocesses.shielded import shielded
+from raftchaos.threads import shielded
 
 _RETRY_INTERVAL_SECONDS: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
 _DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a halt request waits for the log or the disk.

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from raftchaos.address import parse_address
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint, ResponseTooLargeError
 from raftchaos.errors import TooLarge
-from raftchaos.subprocesses.apart import DedicatedThread
+from raftchaos.threads import DedicatedThread
 
 T = TypeVar("T")
 

@@ -358,7 +358,7 @@ DryRunDetails = Sequence[Mapping[str, str]]
 
 
 class RunExecutor(Protocol):
-    """Injects and reverts runs on this machine and keeps the undo journal. See `raftchaos.faults.executor`."""
+    """Injects and reverts runs on this machine and keeps the undo journal. See `raftchaos.faults.runtime.executor`."""
 
     @property
     def ready(self) -> bool:

@@ -1,6 +1,6 @@
 """The interface that every fault type implements.
 
-A fault injects and reverts itself on one target. Leases, pulses and retries are handled by `raftchaos.faults.executor`,
+A fault injects and reverts itself on one target. Leases, pulses and retries are handled by `raftchaos.faults.runtime.executor`,
 so a fault does not deal with them unless it opts in.
 """
 
@@ -15,9 +15,9 @@ from typing import Any, Generic, Protocol, TypeVar
 from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.measures.meter import Meter
 from raftchaos.errors import InvalidDocument, UsageError
-from raftchaos.faults import needs
-from raftchaos.faults.pod_port_state import PodPort
-from raftchaos.faults.undo_records import UndoStep
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes.port_state import PodPort
+from raftchaos.faults.runtime import capabilities
 from raftchaos.files import directory_id
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.parameters import FaultType, Parameters
@@ -173,7 +173,7 @@ class Fault(Protocol):
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the idempotent steps that revert an injection, in the order of injection.
 
-        `raftchaos.faults.undo_plan` executes the steps. A one-shot fault has none. If a step has the field
+        `raftchaos.faults.journal.plan` executes the steps. A one-shot fault has none. If a step has the field
         `parameters`, the executor fills it with the injection's parameters.
         """
         ...
@@ -276,7 +276,7 @@ class CatalogueFault(Generic[P]):
 
     def unsupported_reason(self) -> str | None:
         """Describe the entry's requirements that this machine does not meet, or return None."""
-        return needs.unsupported_reason(self._catalogue.needs)
+        return capabilities.unsupported_reason(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
         """Convert the parameters of a log entry into this fault's parameter class. Raises `UsageError`."""

@@ -19,7 +19,7 @@ from raftchaos.address import parse_address
 from raftchaos.agent.data_directory import disk_space_problems
 from raftchaos.config import PeerSettings
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from raftchaos.first_steps.dependencies import find_socket_owners, sockets
 from raftchaos.identity.private import check_directory_writers
 from raftchaos.model.faults import FAULTS
@@ -139,8 +139,8 @@ def _check_capabilities() -> Iterator[Check]:
     """Check the capabilities that faults require. Each cause is reported once, with every fault that it affects."""
     faults = list(FAULTS.values())
     missing: dict[str, Check] = {}
-    for need in needs.REQUIREMENTS.values():
-        reason = needs.check_requirement(need.name)
+    for need in capabilities.REQUIREMENTS.values():
+        reason = capabilities.check_requirement(need.name)
         if not reason:
             yield Check(need.name, "ok", need.meaning)
             continue

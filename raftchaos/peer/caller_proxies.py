@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from raftchaos.agent.proxies import ProxyManager
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Refused
-from raftchaos.faults.caller_faults import UnmanagedFaults
+from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.model.runs import PROXY_TARGET_PREFIX
 
 

@@ -14,9 +14,9 @@ from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.core.measures.meter import Meter
 from raftchaos.faults.base import Host
-from raftchaos.faults.caller_faults import UnmanagedFaults
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.reaper_process import ReaperSupervisor, reaper_command, reaper_lock_path
+from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
+from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
 from raftchaos.proxy.control.supervisor import ProxySupervisor

@@ -12,7 +12,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.service_records import DriftReport
-from raftchaos.faults.executor import FaultExecutor
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.api.faults import ObservedFault
 
 _FULL_SCAN_INTERVAL_SECONDS: Final = 60.0

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.kubernetes.records import revert_for_lost_nodes as revert_for_others
+from raftchaos.faults.kubernetes.remote_journal import revert_for_lost_nodes as revert_for_others
 from raftchaos.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
 from raftchaos.model.nodes import Node, NodeStatus
 

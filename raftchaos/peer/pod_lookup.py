@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.targeting import selection_size, sort_by_hash
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
-from raftchaos.faults.kubernetes.consent import authorize_requests
+from raftchaos.faults.kubernetes.authorization import authorize_requests
 from raftchaos.hints import InspectWith
 from raftchaos.kubernetes import (
     CONSENT_ANNOTATION,

@@ -31,7 +31,7 @@ from raftchaos.core.service_records import DriftReport, ProxyRecord
 from raftchaos.core.services import raise_for_result
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.errors import NotFound, Refused
-from raftchaos.faults.executor import FaultExecutor
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.http_server.shares import SingleFlight
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 from raftchaos.model.resolved import ResolvedOrchestration

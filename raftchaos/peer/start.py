@@ -15,7 +15,7 @@ from raftchaos import logs
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.config import PeerSettings
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
-from raftchaos.faults.reaper_process import restore_journal, start_reaper, start_reaper_for_dead_main
+from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
 from raftchaos.identity.local import find_peer_pid

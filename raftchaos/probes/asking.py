@@ -26,7 +26,7 @@ from raftchaos.model.probe_failures import (
 )
 from raftchaos.model.probes.base import TextExpected
 from raftchaos.patterns import TextTooLongError, search
-from raftchaos.subprocesses.apart import DedicatedThread
+from raftchaos.threads import DedicatedThread
 
 T = TypeVar("T")
 

@@ -23,8 +23,7 @@ from raftchaos.model.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.asking import ProbeUnavailableError
 from raftchaos.probes.opening import AddressBlockedError, ConnectingSocket, start_connect
 from raftchaos.records.record import pack, unpack
-from raftchaos.subprocesses.apart import DedicatedThread
-from raftchaos.subprocesses.shielded import shielded
+from raftchaos.threads import DedicatedThread, shielded
 
 _RECV_BYTES: Final = 65_536
 _MAX_CONCURRENT_REQUESTS: Final = 1_000  # Each request may need a thread.

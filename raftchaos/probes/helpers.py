@@ -24,7 +24,7 @@ from raftchaos.probes.messages import ProbeAssignment
 from raftchaos.probes.opening import read_ca_certificates, read_public_file, resolve_host, start_connect
 from raftchaos.probes.powers import PrivilegedOperation
 from raftchaos.records.frames import frame_receiver
-from raftchaos.subprocesses.apart import DedicatedThread
+from raftchaos.threads import DedicatedThread
 
 _READ_BYTES: Final = 65_536
 _LOG_DRAIN_SECONDS: Final = 1.0  # The helper waits this long for the last log lines of the sandboxed process.

@@ -14,7 +14,7 @@ from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import Broker, BrokeredWorker
 from raftchaos.probes.opening import ConnectingSocket, start_connect
 from raftchaos.probes.powers import PrivilegedOperation
-from raftchaos.subprocesses.apart import DedicatedThread
+from raftchaos.threads import DedicatedThread
 
 
 class DirectAccess:

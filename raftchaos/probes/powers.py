@@ -30,8 +30,8 @@ from raftchaos.patterns import matches_shell_pattern
 from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.kept_secrets import read_secret_headers
 from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.apart import DedicatedThread
 from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
+from raftchaos.threads import DedicatedThread
 
 _MAX_OUTPUT_BYTES: Final = 64 * 1024
 

@@ -45,7 +45,7 @@ from raftchaos.model.weak_spots import PROBE_HEADER
 from raftchaos.probes.answers import HttpResponse, read_response
 from raftchaos.probes.asking import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.opening import AddressBlockedError, read_ca_certificates, resolve_host
-from raftchaos.subprocesses.apart import DedicatedThread
+from raftchaos.threads import DedicatedThread
 
 _LOCAL_RESOURCE_ERRNOS: Final = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EADDRNOTAVAIL}

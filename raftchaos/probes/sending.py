@@ -30,7 +30,7 @@ from raftchaos.model.probe_failures import (
 )
 from raftchaos.probes.asking import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.reaching import ServiceClient, connect_failure, request_failure
-from raftchaos.subprocesses.shielded import shielded
+from raftchaos.threads import shielded
 
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
 """A request that is later than this is skipped, because its latency would mostly measure this machine."""

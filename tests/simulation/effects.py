@@ -10,7 +10,7 @@ from msgspec import convert
 
 from raftchaos.errors import InjectionFailed
 from raftchaos.faults.base import EndedInjections, NodeContext
-from raftchaos.faults.undo_records import UndoStep
+from raftchaos.faults.journal.records import UndoStep
 from raftchaos.model.parameters import FaultParameters
 
 if TYPE_CHECKING:

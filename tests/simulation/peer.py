@@ -38,7 +38,7 @@ from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.executor import FaultExecutor
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.nodes import Node
 from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.resolved import ResolvedOrchestration

@@ -11,10 +11,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from raftchaos import limits
 from raftchaos.clock import Backoff
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.reaper import RETRY_BACKOFF_SECONDS, Reaper
-from raftchaos.faults.reaper_journal import ReaperJournal
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undoer import Reverter
+from raftchaos.faults.journal.reverter import Reverter
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.reaper.main import RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
 from tests.simulation.process_loop import watched
 from tests.simulation.seams import use_clock
 
@@ -29,7 +28,7 @@ UNDO_POLL = 0.02
 
 
 class WatchedMain:
-    """What the reaper knows of main; implements what it uses of `faults.watching.WatchedProcess`."""
+    """What the reaper knows of main; implements what it uses of `faults.reaper.pid_watch.WatchedProcess`."""
 
     pid = 0
     start = 0
@@ -170,7 +169,7 @@ class ReaperProcess(Reaper):
 
 
 class ReaperLink:
-    """Main's side for one life of main: keeps a reaper running; implements `faults.executor.ReaperState`."""
+    """Main's side for one life of main: keeps a reaper running; implements `faults.runtime.executor.ReaperState`."""
 
     def __init__(self, machine: Machine, main: PeerProcess) -> None:
         self._machine, self._main = machine, main

@@ -15,7 +15,8 @@ from unittest import mock
 from raftchaos.consensus import pysyncobj_adapter
 from raftchaos.consensus.storage import hard_state
 from raftchaos.consensus.transport import handshake
-from raftchaos.faults import reaper, undo_plan
+from raftchaos.faults.journal import plan
+from raftchaos.faults.reaper import main as reaper_main
 from raftchaos.peer import membership
 from tests.simulation.joining import ask_once
 from tests.simulation.process_loop import ProcessLoop
@@ -65,16 +66,16 @@ def installed(
     `file_identity` names the disk that holds an open file.
     """
 
-    def ask_proxy(one_pass: undo_plan.UndoPass, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
+    def ask_proxy(one_pass: plan.UndoPass, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
         return proxy_answer(path, request)
 
     _Undo.of_world = staticmethod(undo)
     pysyncobj_adapter.use_clock(_loop_time)
     try:
         with (
-            mock.patch.object(reaper, "boot_clock", _boot_now),
-            mock.patch.object(undo_plan.UndoPass, "_request", ask_proxy),
-            mock.patch.dict(undo_plan._STEP_HANDLERS, {"processes.simulated": f"{__name__}:undo_simulated"}),
+            mock.patch.object(reaper_main, "boot_clock", _boot_now),
+            mock.patch.object(plan.UndoPass, "_request", ask_proxy),
+            mock.patch.dict(plan._STEP_HANDLERS, {"processes.simulated": f"{__name__}:undo_simulated"}),
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),

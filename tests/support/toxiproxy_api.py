@@ -15,8 +15,8 @@ from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
 from raftchaos.errors import Halted
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.caller_faults import UnmanagedFaults
-from raftchaos.faults.executor import FaultExecutor
+from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.http_client import http_session
 from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
 from tests.support.fakes.fake_data_plane import FakeDataPlane

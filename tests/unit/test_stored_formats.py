@@ -19,8 +19,8 @@ from raftchaos.analytics.recording import storage
 from raftchaos.core import commands
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import DataCorrupt, UnsupportedFormat
-from raftchaos.faults.by_hand import revert_all
-from raftchaos.faults.processes.proc import read_process
+from raftchaos.faults.journal.offline_revert import revert_all
+from raftchaos.faults.process.procfs import read_process
 from raftchaos.model.faults import FAULTS
 from raftchaos.peer.disaster import read_backup
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raftchaos.faults.network.places import CommandError
+from raftchaos.faults.network.netns import CommandError
 
 _NETLINK_NETFILTER: Final = 12
 _NFNL_SUBSYS_NFTABLES: Final = 10

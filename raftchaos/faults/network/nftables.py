@@ -2,22 +2,27 @@
 
 The `nft` tool reads all existing rules before each command, and starts over if they change in the meantime. The few
 netlink messages sent here take milliseconds and need no subprocess. An injection is identified by its peer's table and
-by the common prefix of its objects' names (see `raftchaos.faults.network.parts`). The small integers passed to
+by the common prefix of its objects' names (see `raftchaos.faults.network.rule_names`). The small integers passed to
 `encode_attribute` are the NFTA_* attribute types of linux/netfilter/nf_tables.h. Type 1 is usually the table's name.
 
 The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
 error. The reaper imports this module, so it may use only the standard library.
+
+New rules are still encoded by `nft`. So that it has no existing rules to read, it runs in an empty network
+namespace, from which the encoded rules are exported and sent to the real one.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import struct
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
-from raftchaos.faults.network import netlink
+from raftchaos.faults.network import netlink, netns
 from raftchaos.faults.network.netlink import (
     GenerationChangedError,
     NetlinkMessage,
@@ -27,7 +32,7 @@ from raftchaos.faults.network.netlink import (
     find_attribute,
     parse_attributes,
 )
-from raftchaos.faults.network.places import CommandError
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 
 # The NFT_MSG_* message types of linux/netfilter/nf_tables.h, followed by two netlink flags.
 _NEW_TABLE = 0
@@ -290,3 +295,52 @@ def _parse_comment(user_data: bytes) -> str:
             return decode_string(user_data[offset + 2 : offset + 2 + user_data[offset + 1]])
         offset += 2 + user_data[offset + 1]
     return ""
+
+
+NamespacedScript = tuple[NetNamespace, str]
+"""A namespace and the `nft -f` script that creates rules in it."""
+
+
+def install_rules(scripts: Sequence[NamespacedScript], fds: Sequence[int] = ()) -> list[Exception | None]:
+    """Install several scripts, in one batch per namespace. `nft` inherits `fds`.
+
+    Returns:
+        For each script, None or its `NamespaceGoneError` or `CommandError`. A failing script does not affect the
+        others.
+    """
+    errors: list[Exception | None] = [None] * len(scripts)
+    for namespace in dict.fromkeys(namespace for namespace, _ in scripts):
+        indexes = [index for index, (script_namespace, _) in enumerate(scripts) if script_namespace == namespace]
+        try:
+            _install_script(namespace, "".join(scripts[index][1] for index in indexes), fds)
+        except (CommandError, NamespaceGoneError) as error:
+            for index in indexes:
+                errors[index] = error if len(indexes) == 1 else install_rules([scripts[index]], fds)[0]
+    return errors
+
+
+def _install_script(namespace: NetNamespace, script: str, fds: Sequence[int]) -> None:
+    with contextlib.suppress(CommandError):
+        messages = netns.call_in_empty_namespace(partial(_compile_script, script, fds))
+        netns.call_in(namespace, partial(import_ruleset, messages))
+        return
+    # Fall back to plain `nft`, which needs no new namespace and gives better error messages.
+    netns.run(namespace, ["nft", "-f", "-"], script, fds)
+
+
+def refill_sets(namespace: NetNamespace, script: str, fds: Sequence[int] = ()) -> None:
+    """Replace the elements of existing sets with those of a script that creates only these sets.
+
+    Raises `NamespaceGoneError` or `CommandError`.
+    """
+    with contextlib.suppress(CommandError):
+        messages = netns.call_in_empty_namespace(partial(_compile_script, script, fds))
+        netns.call_in(namespace, partial(import_set_elements, messages))
+        return
+    lines = [line for line in script.splitlines() if not line.startswith(("add table ", "add set "))]
+    netns.run(namespace, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
+
+
+def _compile_script(script: str, fds: Sequence[int]) -> list[NetlinkMessage]:
+    netns.run(netns.own_namespace(), ["nft", "-f", "-"], script, fds)
+    return export_ruleset()

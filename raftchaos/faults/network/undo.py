@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults.network import connections, nftables, places, queues, rules
-from raftchaos.faults.network.places import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network import netns, nftables, ruleset, sock_diag, tc
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 
 
 def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | RevertFailed]:
@@ -32,7 +32,7 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
     for (_, table), indexes in by_table.items():
         names = [str(steps[index]["name"]) for index in indexes]
         try:
-            counts, failures = places.call_in(
+            counts, failures = netns.call_in(
                 namespace_of_step(steps[indexes[0]]), partial(_read_and_delete, table, names)
             )
         except NamespaceGoneError:
@@ -56,11 +56,11 @@ def _read_and_delete(table: str, names: list[str]) -> tuple[dict[str, dict[str, 
     counters = {}
     with contextlib.suppress(CommandError):  # Deleting the rules matters more than their counters.
         if len(names) == 1:
-            counters = {names[0]: nftables.read_counters(table, names[0], rules.COUNTERS)}
+            counters = {names[0]: nftables.read_counters(table, names[0], ruleset.COUNTERS)}
         else:
             counters = nftables.read_table_counters(table)
     failures = nftables.delete(table, names)
-    return {name: rules.effect_from_counters(counters[name]) for name in names if name in counters}, failures
+    return {name: ruleset.effect_from_counters(counters[name]) for name in names if name in counters}, failures
 
 
 def delete_injection(step: dict[str, Any]) -> dict[str, int]:
@@ -79,7 +79,7 @@ def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
     """
     with contextlib.suppress(RevertFailed, CommandError, NamespaceGoneError):  # Deleting the rules matters more.
         expire_rules(step)
-        places.call_in(namespace_of_step(step), lambda: connections.close(connections.list_proxied(int(step["port"]))))
+        netns.call_in(namespace_of_step(step), lambda: sock_diag.close(sock_diag.list_proxied(int(step["port"]))))
     shutil.rmtree(step["folder"], ignore_errors=True)
     return delete_injection(step)
 
@@ -88,7 +88,7 @@ def expire_rules(step: dict[str, Any]) -> None:
     """Deactivate an injection's rules without deleting them. Raises `RevertFailed`."""
     try:
         with contextlib.suppress(NamespaceGoneError):
-            places.call_in(namespace_of_step(step), partial(nftables.expire, str(step["table"]), str(step["name"])))
+            netns.call_in(namespace_of_step(step), partial(nftables.expire, str(step["table"]), str(step["name"])))
     except CommandError as error:
         raise RevertFailed(f"the rules {step['name']} cannot be turned off: {error}") from None
 
@@ -103,7 +103,7 @@ def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:
     index = int(step["index"])
     interface: str | None = str(step["interface"])
     try:
-        interface = queues.interface_name(namespace, index)
+        interface = tc.interface_name(namespace, index)
         if interface is not None:
             _remove_qdisc_part(namespace, index, interface, step)
     except NamespaceGoneError:
@@ -115,16 +115,16 @@ def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:
 
 def _remove_qdisc_part(namespace: NetNamespace, index: int, interface: str, step: dict[str, Any]) -> None:
     try:
-        queues.remove_part(namespace, interface, str(step["handle"]), str(step["part"]))
+        tc.remove_part(namespace, interface, str(step["handle"]), str(step["part"]))
     except CommandError as error:
-        if not error.is_not_found or queues.interface_name(namespace, index) not in (None, interface):
+        if not error.is_not_found or tc.interface_name(namespace, index) not in (None, interface):
             raise  # The interface has just been renamed. The next attempt will find it.
 
 
 def read_effect(namespace: NetNamespace, table: str, name: str) -> dict[str, int]:
     """Return an injection's effect so far. Raises `NamespaceGoneError` or `CommandError`."""
-    return rules.effect_from_counters(
-        places.call_in(namespace, partial(nftables.read_counters, table, name, rules.COUNTERS))
+    return ruleset.effect_from_counters(
+        netns.call_in(namespace, partial(nftables.read_counters, table, name, ruleset.COUNTERS))
     )
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults.resources import marks
+from raftchaos.faults.stress import process_tree
 from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.plugin_files import validate_executable
 
@@ -66,7 +66,7 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
         RevertFailed: If the step must be retried.
     """
     path = Path(str(step["folder"])) / "revert"
-    survivors = marks.kill_stressor(str(step["token"]), _LEFTOVER_KILL_TIMEOUT_SECONDS)
+    survivors = process_tree.kill_stressor(str(step["token"]), _LEFTOVER_KILL_TIMEOUT_SECONDS)
     if survivors:
         raise RevertFailed(f"processes of the plug-in {step['target']} do not end: {', '.join(map(str, survivors))}")
     problem = validate_executable(path)

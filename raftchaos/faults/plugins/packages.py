@@ -52,7 +52,7 @@ def find_undo_handler(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
 
 
 def _load_fault_type(entry_point: EntryPoint) -> FaultType:
-    from raftchaos.faults.needs import REQUIREMENTS
+    from raftchaos.faults.runtime.capabilities import REQUIREMENTS
     from raftchaos.model.faults import FAULTS
     from raftchaos.model.parameters import FaultType
 

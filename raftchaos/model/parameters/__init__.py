@@ -138,7 +138,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     symptom: Symptom = "other"
     """The symptom that users notice. Lists of faults are grouped by it."""
     needs: tuple[str, ...] = ()
-    """The capabilities that a node must have, by their names in `raftchaos.faults.needs`."""
+    """The capabilities that a node must have, by their names in `raftchaos.faults.runtime.capabilities`."""
     protocol: Literal["tcp", "http"] | None = None
     """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float

@@ -33,7 +33,7 @@ from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.stats.effects import Effects, merge_effects
 from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.shielded import shielded
+from raftchaos.threads import shielded
 
 
 class ProxyProcessHandle:

@@ -21,7 +21,7 @@ from raftchaos.core.state import ClusterState
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.executor import FaultExecutor
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode

@@ -11,9 +11,9 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undoer import Reverter
+from raftchaos.faults.journal.reverter import Reverter
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

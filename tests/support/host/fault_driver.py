@@ -11,8 +11,8 @@ from raftchaos.clock import SystemClock
 from raftchaos.errors import RevertFailed
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.undo_plan import UndoPass
-from raftchaos.faults.undo_records import UndoRecord
+from raftchaos.faults.journal.plan import UndoPass
+from raftchaos.faults.journal.records import UndoRecord
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 NODE = NodeContext("here", ())

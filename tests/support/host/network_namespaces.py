@@ -11,7 +11,7 @@ import uuid
 from pathlib import Path
 from typing import Any
 
-from raftchaos.faults.network import places
+from raftchaos.faults.network import netns
 
 METER_SCRIPT = Path(__file__).with_name("network_meter.py")
 PORT = 5000
@@ -139,7 +139,7 @@ def missing_namespace_requirement() -> str:
         return "root, to make network namespaces"
     for name in ("ip", "nft", "tc"):
         try:
-            places.find_tool(name)
-        except places.CommandError:
+            netns.find_tool(name)
+        except netns.CommandError:
             return f"the program {name} (packages iproute2, nftables)"
     return ""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psutil
 
-from raftchaos.faults.resources import marks
+from raftchaos.faults.stress import process_tree
 from tests.support.host.fault_driver import FaultDriver
 
 MEBIBYTE = 1024 * 1024
@@ -16,7 +16,7 @@ StressorFaultFactory = Callable[..., FaultDriver]
 
 def stressor_pids(fault: FaultDriver) -> list[int]:
     """Return the IDs of the fault's stressor processes, identified by their environment."""
-    return [pid for step in fault.plan if "token" in step for pid in marks.stressor_pids(step["token"])]
+    return [pid for step in fault.plan if "token" in step for pid in process_tree.stressor_pids(step["token"])]
 
 
 def stressor_process_tree(fault: FaultDriver) -> list[psutil.Process]:

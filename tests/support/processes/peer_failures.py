@@ -11,7 +11,7 @@ from typing import Any
 
 import psutil
 
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.model.safety import SELF_HARM
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 
@@ -43,7 +43,7 @@ def kill_all(peer: PeerProcess) -> None:
 
 PEER_FAILURES = [kill_main, stop_main, kill_all]
 
-HELPER_MODULES = ["raftchaos.proxy", "raftchaos.faults.reaper"]
+HELPER_MODULES = ["raftchaos.proxy", "raftchaos.faults.reaper.main"]
 """The modules that the peer's helper processes run."""
 
 

@@ -15,7 +15,7 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.faults.undo_plan import StepOutcome, UndoPass
+from raftchaos.faults.journal.plan import StepOutcome, UndoPass
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.proxy.control.client import ProxyClient

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.faults.network import places
-from raftchaos.faults.processes.proc import oldest_pid
+from raftchaos.faults.network import netns
+from raftchaos.faults.process.procfs import oldest_pid
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.pod_cluster import HOST_MOUNTS, SHOP_ADDRESS, Json, PodCluster
 
@@ -28,7 +28,7 @@ class PodShop:
 
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
-        self._network = places.namespace_of_process(cluster.pid)
+        self._network = netns.namespace_of_process(cluster.pid)
         self._socket = _node_peer_socket(self._network.inode)
 
     def start(self) -> None:
@@ -108,12 +108,12 @@ class PodShop:
             OSError: The connection failed.
             HTTPException: The response is malformed.
         """
-        return places.call_in(self._network, lambda: _get_index_page(pod["status"]["podIP"], port))
+        return netns.call_in(self._network, lambda: _get_index_page(pod["status"]["podIP"], port))
 
     def connected(self, pod: Json) -> http.client.HTTPConnection:
         """Return an open connection from the node to a pod."""
         connection = http.client.HTTPConnection(pod["status"]["podIP"], 8080, timeout=5)
-        places.call_in(self._network, connection.connect)
+        netns.call_in(self._network, connection.connect)
         return connection
 
     def wait_served(self, app: str, count: int) -> None:

@@ -31,7 +31,9 @@ class Teller:
             self._bad.clear()
 
 
-_PARTS: Final = "import raftchaos.cli.main, raftchaos.peer.assembly, raftchaos.proxy.__main__, raftchaos.faults.reaper"
+_PARTS: Final = (
+    "import raftchaos.cli.main, raftchaos.peer.assembly, raftchaos.proxy.__main__, raftchaos.faults.reaper.main"
+)
 """What a peer reads as it starts: the first time takes the host's time, and is no part of any check."""
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from tests.support.host.disk_writer import DiskWriter
 
 MEBI = 1024 * 1024
@@ -37,7 +37,7 @@ def small_disk(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator
 @pytest.fixture
 def writer(small_disk: Path, require: Callable[[bool, str], None]) -> Iterator[tuple[Path, DiskWriter]]:
     """A process that writes to the small disk, and its group."""
-    problem = needs.unsupported_reason(["ioController"])
+    problem = capabilities.unsupported_reason(["ioController"])
     require(not problem, f"the io controller of cgroup v2: {problem}")
     root = Path("/sys/fs/cgroup")
     before = "io" in (root / "cgroup.subtree_control").read_text().split()

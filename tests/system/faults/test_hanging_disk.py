@@ -20,10 +20,10 @@ import pytest
 from raftchaos import limits
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.by_hand import revert_all
-from raftchaos.faults.reaper import boot_clock
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import process_start_time, read_stat
+from raftchaos.faults.journal.offline_revert import revert_all
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.reaper.main import boot_clock
+from raftchaos.faults.reaper.pid_watch import process_start_time, read_stat
 
 BOUND = limits.REVERT_BUDGET + 1.0
 """Within `REVERT_BUDGET` of the end of a lease everything is off; the machine may be busy."""
@@ -31,7 +31,7 @@ BOUND = limits.REVERT_BUDGET + 1.0
 MAIN = """
 import sys, time
 from pathlib import Path
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 journal = UndoJournal(Path(sys.argv[1]))
 print("there", flush=True)
 if sys.stdin.readline() == "inject\\n":
@@ -107,7 +107,7 @@ class Stage:
         assert main.stdout.readline() == "writes\n"
 
     def reaper(self, main: subprocess.Popen[str], lease: float) -> subprocess.Popen[str]:
-        command = [sys.executable, "-m", "raftchaos.faults.reaper", "--data-dir", str(self.data_dir)]
+        command = [sys.executable, "-m", "raftchaos.faults.reaper.main", "--data-dir", str(self.data_dir)]
         end = boot_clock() + lease if lease else 0.0
         return self._child([*command, "--main-pid", str(main.pid), "--lease-end", repr(end)])
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
@@ -74,7 +74,7 @@ class Stage:
 def stage(small_disk: Path, writer: tuple[Path, DiskWriter], require: Callable[[bool, str], None]) -> Iterator[Stage]:
     """The wire and the writer."""
     require(not missing_namespace_requirement(), missing_namespace_requirement())
-    require(not needs.check_requirement("netem"), "netem in the kernel")
+    require(not capabilities.check_requirement("netem"), "netem in the kernel")
     hosts = TwoHosts()
     try:
         yield Stage(hosts, small_disk, *writer)

@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from raftchaos import limits
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 from tests.support.processes.peer_failures import (
     HELPER_MODULES,
@@ -115,7 +115,7 @@ class Victims:
 @pytest.fixture
 def victims(tmp_path: Path, cluster: Cluster, require: Callable[[bool, str], None]) -> Iterator[Victims]:
     """Two processes, a folder, and a command that the peers of the cluster may run."""
-    require(bool(needs.faketime_library()), "libfaketime (install the package libfaketime)")
+    require(bool(capabilities.faketime_library()), "libfaketime (install the package libfaketime)")
     made = Victims(tmp_path)
     cluster.extra = ("--plugins", str(made.plugins))
     yield made

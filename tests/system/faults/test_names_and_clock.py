@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import InjectionFailed, Refused
-from raftchaos.faults import needs
-from raftchaos.faults.resources import marks
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.stress import process_tree
 from tests.support.host.fault_driver import FaultDriver, boot_time
 
 CLOCK = '#!/bin/sh\nwhile :; do date +%s > "$1.new"; mv "$1.new" "$1"; sleep 0.1; done\n'
@@ -21,7 +21,7 @@ CLOCK = '#!/bin/sh\nwhile :; do date +%s > "$1.new"; mv "$1.new" "$1"; sleep 0.1
 @pytest.fixture
 def plugins(tmp_path: Path, require: Callable[[bool, str], None]) -> Path:
     """A folder with a command that keeps writing down what time it is."""
-    require(bool(needs.faketime_library()), "libfaketime (install the package libfaketime)")
+    require(bool(capabilities.faketime_library()), "libfaketime (install the package libfaketime)")
     folder = tmp_path / "plugins"
     folder.mkdir(mode=0o755)
     for name, text in (("clock", CLOCK), ("wrong", "#!/bin/sh\nexit 3\n")):
@@ -58,16 +58,16 @@ async def test_a_command_lives_at_another_time(tmp_path: Path, plugins: Path, of
     assert abs(time.time() - file.stat().st_mtime) < 5, "the clock of the machine is right"
     assert (await fault.revert())["touched"] >= 1
     (token,) = [step["token"] for step in fault.plan]
-    assert marks.stressor_pids(token) == []
+    assert process_tree.stressor_pids(token) == []
 
 
 async def test_the_reaper_ends_the_command_and_all_below_it(tmp_path: Path, plugins: Path) -> None:
     fault = FaultDriver("clock_offset", {"command": ["clock", str(tmp_path / "time")]}, tmp_path, plugins=plugins)
     await fault.inject()
     (token,) = [step["token"] for step in fault.plan]
-    assert len(marks.stressor_pids(token)) >= 2
+    assert len(process_tree.stressor_pids(token)) >= 2
     fault.reap()
-    assert marks.stressor_pids(token) == []
+    assert process_tree.stressor_pids(token) == []
     await fault.revert()
 
 

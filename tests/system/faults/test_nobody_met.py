@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -70,7 +70,7 @@ def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
 
 @pytest.mark.parametrize("kind", ON_THE_WAY)
 async def test_no_packet(hosts: TwoHosts, tmp_path: Path, kind: str, require: Callable[[bool, str], None]) -> None:
-    missing = needs.unsupported_reason(FAULTS[kind].needs)
+    missing = capabilities.unsupported_reason(FAULTS[kind].needs)
     require(not missing, missing)
     fault = FaultDriver(kind, {"namespace": {"name": hosts.here}, **ON_THE_WAY[kind]}, tmp_path)
     await fault.inject()
@@ -99,7 +99,9 @@ async def test_no_process_any_more(stage: TargetProcesses, tmp_path: Path, kind:
 
 @pytest.mark.parametrize("kind", BY_PROGRAMS)
 async def test_no_deed(stage: TargetProcesses, tmp_path: Path, kind: str, require: Callable[[bool, str], None]) -> None:
-    require(kind != "clock_offset" or bool(needs.faketime_library()), "libfaketime (install the package libfaketime)")
+    require(
+        kind != "clock_offset" or bool(capabilities.faketime_library()), "libfaketime (install the package libfaketime)"
+    )
     folder = tmp_path / "plugins"
     (folder / "plugin").mkdir(parents=True, mode=0o755)
     for name, text in (("idle", "exec sleep 2"), ("plugin/inject", ""), ("plugin/revert", "")):

@@ -18,7 +18,7 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration, outage, wait_until

@@ -30,7 +30,7 @@ PROMPT = 0.5  # seconds that a request through a clean proxy may take
 LOG_SHOWN = 3_000
 PARTS = {
     "proxy": "raftchaos.proxy",
-    "reaper": "raftchaos.faults.reaper",
+    "reaper": "raftchaos.faults.reaper.main",
     "analyst": "raftchaos.analytics.analyst",
     "probes": "raftchaos.probes",
     "reading": "raftchaos.peer.reading",

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 
 from raftchaos.faults.network import nftables
-from raftchaos.faults.network.rules import TABLE_PREFIX, PacketMatch, RuleSpec, drop_action, render_rules
+from raftchaos.faults.network.ruleset import TABLE_PREFIX, PacketMatch, RuleSpec, drop_action, render_rules
 from tests.system.torture.network import Network, inside, run
 from tests.system.torture.traffic import rules_in_force
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raftchaos.faults.network import nftables
-from raftchaos.faults.network.rules import TABLE_PREFIX
+from raftchaos.faults.network.ruleset import TABLE_PREFIX
 from tests.system.torture import network
 from tests.system.torture.history import PROCESSES, RULES, History, Sample, Sighting, now
 from tests.system.torture.machines import PROXIES, UPSTREAM_PORT, Machine

@@ -14,7 +14,7 @@ from raftchaos.core import reasons
 from raftchaos.core.commands import CancelTask, NodeFailed, PauseTask, PlanRuns
 from raftchaos.core.interfaces import RevertResult
 from raftchaos.errors import NotFound, Refused
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import CoordinationMode

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.faults import by_hand
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal import offline_revert
+from raftchaos.faults.journal.store import UndoJournal
 from tests.support.cli import CliResult
 from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
@@ -41,7 +41,7 @@ def test_a_fault_whose_proxy_process_is_gone_is_off(raftchaos: Command, journal:
 def test_what_cannot_be_taken_back_is_told(
     raftchaos: Command, journal: UndoJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(by_hand, "RETRY_TIMEOUT_SECONDS", 0.0)
+    monkeypatch.setattr(offline_revert, "RETRY_TIMEOUT_SECONDS", 0.0)
     proxy = FakeProxyProcess(tmp_path / "p")
     proxy.refusing = True
     try:
@@ -58,7 +58,7 @@ def test_what_cannot_be_taken_back_is_told(
 def test_what_a_peer_keeps_from_being_written_down_is_reverted_all_the_same(
     raftchaos: Command, journal: UndoJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(by_hand, "RETRY_TIMEOUT_SECONDS", 0.0)
+    monkeypatch.setattr(offline_revert, "RETRY_TIMEOUT_SECONDS", 0.0)
     proxy = FakeProxyProcess(tmp_path / "p")
     try:
         with journal.lock(1):
@@ -74,7 +74,9 @@ def test_what_a_peer_keeps_from_being_written_down_is_reverted_all_the_same(
 def test_one_that_fails_is_not_taken_for_a_disk_that_hangs(
     raftchaos: Command, journal: UndoJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(by_hand.starting, "python_command", lambda *words: [sys.executable, "-c", "raise OSError"])
+    monkeypatch.setattr(
+        offline_revert.starting, "python_command", lambda *words: [sys.executable, "-c", "raise OSError"]
+    )
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))
     assert done.code == 5
     assert "ended with exit code 1" in done.err
@@ -100,7 +102,7 @@ def test_a_revert_of_nothing_in_particular_is_refused(raftchaos: Command) -> Non
 def test_a_disk_that_takes_nothing_stops_no_undoing(
     raftchaos: Command, journal: UndoJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(by_hand, "RETRY_TIMEOUT_SECONDS", 0.0)
+    monkeypatch.setattr(offline_revert, "RETRY_TIMEOUT_SECONDS", 0.0)
     proxy = FakeProxyProcess(tmp_path / "p")
     (tmp_path / "undo" / "epoch").mkdir()
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))

@@ -6,9 +6,9 @@ import asyncio
 from typing import Any
 
 from raftchaos.errors import ProxyUnavailable
-from raftchaos.faults.inventory import take_inventory
-from raftchaos.faults.undo_records import UndoRecord
-from raftchaos.faults.uses import Injection
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.runtime.drift import take_inventory
+from raftchaos.faults.runtime.injection import Injection
 from raftchaos.model.api.faults import ObservedFault
 from raftchaos.model.parameters import Parameters
 

@@ -12,11 +12,10 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.errors import ApiServerFailed
-from raftchaos.faults import node_cordon, node_drain, pod_kill
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.kubernetes import records
-from raftchaos.faults.undo_plan import UndoPass
-from raftchaos.faults.undo_records import UndoRecord
+from raftchaos.faults.journal.plan import UndoPass
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_kill, remote_journal
 from raftchaos.kubernetes import Json, Kubernetes
 from raftchaos.model.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -46,7 +45,7 @@ class Server:
 def server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Server:
     made = Server()
     (tmp_path / "namespace").write_text("raftchaos-nodes")
-    monkeypatch.setattr(records, "SERVICE_ACCOUNT", tmp_path)
+    monkeypatch.setattr(remote_journal, "SERVICE_ACCOUNT", tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setattr(Kubernetes, "request", lambda _, *said: made.ask(*said))
     return made

@@ -12,10 +12,10 @@ import pytest
 from raftchaos.clock import SystemClock
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.base import Host
-from raftchaos.faults.disk_throttle import DiskThrottle, _CgroupDisk, contains_cgroup, unified_cgroup_path
-from raftchaos.faults.file_descriptors import limit_that_leaves
-from raftchaos.faults.resources import counts, io_limits, marks, undo
-from raftchaos.faults.resources.counts import ProgressWriter, StressorProgress
+from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
+from raftchaos.faults.stress.disk_throttle import DiskThrottle, _CgroupDisk, contains_cgroup, unified_cgroup_path
+from raftchaos.faults.stress.file_descriptors import limit_that_leaves
+from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 
@@ -37,10 +37,10 @@ def group(folder: Path, limit: str, stat: str) -> Path:
 def test_limits_of_a_disk(tmp_path: Path) -> None:
     stat = "8:16 rbytes=1 wbytes=1 rios=1 wios=1\n8:0 rbytes=4096 wbytes=100 rios=7 wios=3 dbytes=0 dios=0\n"
     place = group(tmp_path, "8:0 rbps=max wbps=1048576 riops=max wiops=max\n", stat)
-    assert io_limits.read_io_limits(place, "8:0") == {"rbps": "max", "wbps": "1048576", "riops": "max", "wiops": "max"}
-    assert io_limits.read_io_limits(place, "9:0") == dict.fromkeys(io_limits.IO_LIMIT_KEYS, "max")
-    assert io_limits.io_since(place, "8:0", {"rbytes": 96}) == {"read_bytes": 4000, "written_bytes": 100}
-    io_limits.write_io_limits(place, "8:0", {"rbps": 5, "wiops": "max"})
+    assert cgroups.read_io_limits(place, "8:0") == {"rbps": "max", "wbps": "1048576", "riops": "max", "wiops": "max"}
+    assert cgroups.read_io_limits(place, "9:0") == dict.fromkeys(cgroups.IO_LIMIT_KEYS, "max")
+    assert cgroups.io_since(place, "8:0", {"rbytes": 96}) == {"read_bytes": 4000, "written_bytes": 100}
+    cgroups.write_io_limits(place, "8:0", {"rbps": 5, "wiops": "max"})
     assert (place / "io.max").read_text() == "8:0 rbps=5 wiops=max"
 
 
@@ -72,7 +72,7 @@ def test_limits_of_a_disk_that_is_gone_are_off(code: int, tmp_path: Path, monkey
         raise OSError(code, os.strerror(code))
 
     place = group(tmp_path, "", "")
-    monkeypatch.setattr(io_limits, "write_io_limits", write)
+    monkeypatch.setattr(cgroups, "write_io_limits", write)
     assert undo.restore_io_limits({"group": str(place), "device": "8:0", "before": {}, "passed": {}}) == {}
 
 
@@ -85,28 +85,28 @@ def test_groups_of_a_process() -> None:
 
 
 def test_counts_outlive_their_writer(tmp_path: Path) -> None:
-    assert counts.read_progress(tmp_path) == StressorProgress()
+    assert progress_file.read_progress(tmp_path) == StressorProgress()
     file = ProgressWriter(tmp_path)
     file.write(StressorProgress(True, "", {"cpu_ms": 123_456_789}))
     file.write(StressorProgress(False, "x" * 1000, {"cpu_ms": 5}))
     file.close()
-    found = counts.read_progress(tmp_path)
+    found = progress_file.read_progress(tmp_path)
     assert (found.is_running, found.effect) == (False, {"cpu_ms": 5})
     assert (tmp_path / "counts").stat().st_size == 512
     (tmp_path / "counts").write_bytes(b"damaged")
-    assert counts.read_progress(tmp_path) == StressorProgress()
+    assert progress_file.read_progress(tmp_path) == StressorProgress()
 
 
 def test_marks_differ_by_use() -> None:
     uses = itertools.product(("peer", "other"), ("a#0", "a#1"), ("cpu", "path:/x"))
-    assert len({marks.make_token(*use) for use in uses}) == 8
-    assert marks.stressor_pids(marks.make_token("nobody", "no", "thing")) == []
+    assert len({process_tree.make_token(*use) for use in uses}) == 8
+    assert process_tree.stressor_pids(process_tree.make_token("nobody", "no", "thing")) == []
 
 
 def test_what_comes_faster_than_it_is_ended_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     found = iter([[], [7], [7]])
-    monkeypatch.setattr(marks, "stressor_pids", lambda token: next(found))
-    assert marks.kill_stressor("0" * 24, -1.0) == [7]
+    monkeypatch.setattr(process_tree, "stressor_pids", lambda token: next(found))
+    assert process_tree.kill_stressor("0" * 24, -1.0) == [7]
 
 
 def test_ending_what_never_began_is_a_success(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftchaos.faults.processes import looking
+from raftchaos.faults.process import scan_cache
 from tests.support.waiting import until
 
 MANY = 20
@@ -28,8 +28,8 @@ async def test_one_look_serves_all_who_ask_before_it_begins(monkeypatch: pytest.
         return next(looks)
 
     looks = itertools.count(1)
-    monkeypatch.setattr(looking, "time", SimpleNamespace(monotonic_ns=now))
-    shared = looking.SharedScan(look)
+    monkeypatch.setattr(scan_cache, "time", SimpleNamespace(monotonic_ns=now))
+    shared = scan_cache.SharedScan(look)
     with ThreadPoolExecutor(MANY + 1) as pool:
         first = pool.submit(shared)
         await until(lambda: len(asked) == 2)  # it has begun

@@ -13,8 +13,8 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.faults.main_journal import AsyncUndoJournal
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.async_store import AsyncUndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until
 

@@ -10,13 +10,15 @@ import pytest
 from raftchaos.clock import SystemClock
 from raftchaos.core.measures.meter import Meter
 from raftchaos.errors import NotFound, RevertFailed, UsageError
-from raftchaos.faults import build_fault, needs, undo_plan
+from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.needs import REQUIREMENTS, Requirement
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undo_plan import UndoPass
-from raftchaos.faults.undo_records import UndoRecord
+from raftchaos.faults.journal import plan as journal_plan
+from raftchaos.faults.journal.plan import UndoPass
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_data_plane import FakeDataPlane
@@ -39,13 +41,13 @@ def test_every_need_of_the_catalogue_is_explained() -> None:
 
 def test_every_probe_answers_in_words() -> None:
     for name in REQUIREMENTS:
-        answer = needs.check_requirement(name)
+        answer = capabilities.check_requirement(name)
         assert answer is None or (answer and "\n" not in answer)
 
 
 def test_a_lack_is_told_with_what_to_do_about_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(REQUIREMENTS, "gold", Requirement("gold", "gold", "dig", lambda: "there is no gold here"))
-    assert needs.unsupported_reason(["proxy", "gold"]) == "there is no gold here (dig)"
+    assert capabilities.unsupported_reason(["proxy", "gold"]) == "there is no gold here (dig)"
 
 
 async def test_what_the_machine_cannot_do_is_not_offered(tmp_path: Path) -> None:
@@ -88,8 +90,8 @@ def broken(step: dict[str, object]) -> dict[str, int]:
 
 
 def test_a_step_is_found_by_its_place_and_a_broken_one_stops_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
-    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.broken", f"{__name__}:broken")
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.broken", f"{__name__}:broken")
     plan = (
         {"do": "test.gone", "what": "a"},
         {"do": "test.broken", "fault": 1, "use": 1},
@@ -109,8 +111,8 @@ def gone_together(steps: list[dict[str, object]]) -> list[dict[str, int] | Rever
 
 
 def test_what_can_be_undone_together_is_and_each_record_has_its_own_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
-    monkeypatch.setitem(undo_plan._BATCH_HANDLERS, "test.many", f"{__name__}:gone_together")
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
+    monkeypatch.setitem(journal_plan._BATCH_HANDLERS, "test.many", f"{__name__}:gone_together")
     GONE.clear()
     many = [{"do": "test.many", "what": what} for what in ("a", "stays", "twice")]
     one = {"do": "test.gone", "what": "between"}
@@ -123,8 +125,8 @@ def test_what_can_be_undone_together_is_and_each_record_has_its_own_outcome(monk
 
 
 def test_what_fails_together_holds_up_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
-    monkeypatch.setitem(undo_plan._BATCH_HANDLERS, "test.many", f"{__name__}:broken")
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.gone", f"{__name__}:gone")
+    monkeypatch.setitem(journal_plan._BATCH_HANDLERS, "test.many", f"{__name__}:broken")
     plan = ({"do": "test.gone", "what": "a"}, {"do": "test.many", "fault": 1, "use": 1})
     with UndoPass() as one_pass:
         effects, problem = one_pass.undo(UndoRecord("r", 0, "continuous", plan))
@@ -135,7 +137,7 @@ def test_what_fails_together_holds_up_nothing_else(monkeypatch: pytest.MonkeyPat
 def test_plug_ins_are_taken_back_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     names = ("plugins.revert", "resources.end", "resources.restore_io", "network.queue", "processes.resume")
     for name in names:
-        monkeypatch.setitem(undo_plan._STEP_HANDLERS, name, f"{__name__}:gone")
+        monkeypatch.setitem(journal_plan._STEP_HANDLERS, name, f"{__name__}:gone")
     GONE.clear()
     journal = UndoJournal(tmp_path)
     with journal.lock(1.0):
@@ -159,7 +161,7 @@ def slow(step: dict[str, object]) -> dict[str, int]:
 
 def test_slow_steps_of_a_run_are_taken_back_at_the_same_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """One after the other they would outlast the lease: each may take more than a second."""
-    monkeypatch.setitem(undo_plan._STEP_HANDLERS, "plugins.revert", f"{__name__}:slow")
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "plugins.revert", f"{__name__}:slow")
     plan = tuple({"do": "plugins.revert", "fault": number, "use": number} for number in range(3))
     with UndoPass() as one_pass:
         assert one_pass.undo(UndoRecord("r", 0, "continuous", plan)) == (({"touched": 1},) * 3, "")
@@ -168,7 +170,8 @@ def test_slow_steps_of_a_run_are_taken_back_at_the_same_time(monkeypatch: pytest
 def test_every_place_of_an_undo_step_exists() -> None:
     with UndoPass() as one_pass:
         assert all(
-            callable(one_pass._handler_for(name)) for name in (*undo_plan._STEP_HANDLERS, *undo_plan._BATCH_HANDLERS)
+            callable(one_pass._handler_for(name))
+            for name in (*journal_plan._STEP_HANDLERS, *journal_plan._BATCH_HANDLERS)
         )
 
 
@@ -180,4 +183,4 @@ def test_libfaketime_is_looked_for_where_packages_put_it(folder: str, found: boo
     library = tmp_path / folder / "faketime" / "libfaketime.so.1"
     library.parent.mkdir(parents=True)
     library.touch()
-    assert needs.faketime_library([str(tmp_path)]) == (str(library) if found else None)
+    assert capabilities.faketime_library([str(tmp_path)]) == (str(library) if found else None)

@@ -11,9 +11,9 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import NotFound, Refused
-from raftchaos.faults.network import guard, names, places, queues
-from raftchaos.faults.network.names import resolve_names_blocking
-from raftchaos.faults.network.rules import (
+from raftchaos.faults.network import host_resolver, netns, self_isolation_check, tc
+from raftchaos.faults.network.host_resolver import resolve_names_blocking
+from raftchaos.faults.network.ruleset import (
     PacketAction,
     PacketMatch,
     RuleSpec,
@@ -170,8 +170,8 @@ def test_ports_are_put_together() -> None:
 
 
 def test_classes_lead_to_the_one_of_both_parts() -> None:
-    assert queues.class_transitions("9abc:", queues.LIMIT) == [("9abc:20", "9abc:30"), ("", "9abc:10")]
-    assert classifying_statements(queues.class_transitions("9abc:", queues.DELAY)) == (
+    assert tc.class_transitions("9abc:", tc.LIMIT) == [("9abc:20", "9abc:30"), ("", "9abc:10")]
+    assert classifying_statements(tc.class_transitions("9abc:", tc.DELAY)) == (
         "counter name outgoing",
         "meta priority 9abc:10 meta priority set 9abc:30 accept",
         "meta priority set 9abc:20 accept",
@@ -179,7 +179,7 @@ def test_classes_lead_to_the_one_of_both_parts() -> None:
 
 
 def test_two_peers_have_two_handles() -> None:
-    handles = {queues.handle_of(f"/var/lib/raftchaos/{number}") for number in range(20)}
+    handles = {tc.handle_of(f"/var/lib/raftchaos/{number}") for number in range(20)}
     assert len(handles) > 15
     assert all(0x8000 <= int(handle.removesuffix(":"), 16) < 0xFFFF for handle in handles)
 
@@ -201,9 +201,9 @@ def test_two_peers_have_two_handles() -> None:
 )
 def test_the_own_cluster_is_not_touched(traffic: PacketMatch) -> None:
     with pytest.raises(Refused, match="cut this peer off from its own cluster") as refused:
-        guard.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
+        self_isolation_check.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
     assert "disarm: [selfHarm]" in refused.value.hint
-    guard.check_packet_match(traffic, own=False, cluster=CLUSTER, ephemeral=EPHEMERAL)
+    self_isolation_check.check_packet_match(traffic, own=False, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 
 @pytest.mark.parametrize(
@@ -219,7 +219,7 @@ def test_the_own_cluster_is_not_touched(traffic: PacketMatch) -> None:
     ],
 )
 def test_other_traffic_may_be_touched(traffic: PacketMatch) -> None:
-    guard.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
+    self_isolation_check.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 
 @pytest.mark.parametrize(
@@ -229,24 +229,26 @@ def test_other_traffic_may_be_touched(traffic: PacketMatch) -> None:
 @pytest.mark.parametrize("own", [True, False])
 def test_everything_is_touched_by_nobody(traffic: PacketMatch, own: bool) -> None:
     with pytest.raises(Refused, match="neither a host nor a port"):
-        guard.check_packet_match(traffic, own=own, cluster=[], ephemeral=EPHEMERAL)
+        self_isolation_check.check_packet_match(traffic, own=own, cluster=[], ephemeral=EPHEMERAL)
 
 
 @pytest.mark.parametrize("text", ["127.0.0.0/8", "127.0.0.53", "::1"])
 def test_loopback_is_not_cut_off(text: str) -> None:
     with pytest.raises(Refused, match="loopback"):
-        guard.check_packet_match(
+        self_isolation_check.check_packet_match(
             PacketMatch(hosts=(ipaddress.ip_network(text),)), own=True, cluster=[], ephemeral=EPHEMERAL
         )
 
 
 def test_the_ports_of_the_cluster_on_loopback_count() -> None:
-    known, named = guard.split_cluster_addresses(["192.0.2.7:7480", "[2001:db8::7]:7481", "node-2.test:7482"])
+    known, named = self_isolation_check.split_cluster_addresses(
+        ["192.0.2.7:7480", "[2001:db8::7]:7481", "node-2.test:7482"]
+    )
     assert named == [("node-2.test", 7482)]
     assert (ipaddress.ip_address("2001:db8::7"), 7481) in known
     here = PacketMatch(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((7482, 7482),))
     with pytest.raises(Refused, match="own cluster"):
-        guard.check_packet_match(here, own=True, cluster=known, ephemeral=EPHEMERAL)
+        self_isolation_check.check_packet_match(here, own=True, cluster=known, ephemeral=EPHEMERAL)
 
 
 # ---- names
@@ -262,14 +264,14 @@ def test_a_name_that_no_resolver_answers_for_is_unknown_in_time(monkeypatch: pyt
             resolve_names_blocking(["db.test"] * 60)
     finally:
         answered.set()
-    names._RESOLVER_POOL.submit(int).result()
+    host_resolver._RESOLVER_POOL.submit(int).result()
     assert len(asked) <= limits.MAX_TARGET_LOOKUPS, "the next caller does not wait for the rest"
 
 
 def test_a_name_without_a_namespace_is_found_out_before_anything_is_done(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(places, "NAMED_NAMESPACES_DIR", str(tmp_path))
+    monkeypatch.setattr(netns, "NAMED_NAMESPACES_DIR", str(tmp_path))
     (tmp_path / "stale").touch()  # `ip netns add` of another mount namespace leaves this to be seen
-    with pytest.raises(places.NamespaceGoneError, match="stale is an empty file"):
-        places.named_namespace("stale")
+    with pytest.raises(netns.NamespaceGoneError, match="stale is an empty file"):
+        netns.named_namespace("stale")

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.faults.kubernetes.change import ResourceChange
-from raftchaos.faults.kubernetes.records import INVALID_IMAGE, parse_undo_step
+from raftchaos.faults.kubernetes.patch_fault import ResourceChange
+from raftchaos.faults.kubernetes.remote_journal import INVALID_IMAGE, parse_undo_step
 
 SCALE = "/apis/apps/v1/namespaces/shop/deployments/web/scale"
 POD = "/api/v1/namespaces/shop/pods/web-1"

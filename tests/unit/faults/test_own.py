@@ -17,10 +17,10 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, Halted, ProxyUnavailable, RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.caller_faults import UnmanagedFaults
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import process_start_time
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
+from raftchaos.faults.reaper.pid_watch import process_start_time
+from raftchaos.faults.runtime.executor import FaultExecutor
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import PlaceholderSocket, SettableReaper

@@ -10,9 +10,8 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
-from raftchaos.faults import cpu_load, disk_fill
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.resources import host_memory, host_room, own_groups
+from raftchaos.faults.stress import cgroups, cpu_load, disk_fill, headroom
 from raftchaos.model.safety import SELF_HARM
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
@@ -27,7 +26,7 @@ def found(place: Path, root: str, path: str, here: str, kind: str = "cgroup2", m
     (place / here / "cgroup.procs").write_text(f"1\n{PID}\n")
     mounts = f"30 1 0:9 / / rw - ext4 /dev/a rw\n31 30 0:10 {root} {place} rw - {kind} cgroup rw,memory\n{more}"
     names = (V1 if kind == "cgroup" else V2).format(path)
-    return [str(folder.relative_to(place)) for folder in own_groups._find_ancestry("memory", names, mounts, PID)]
+    return [str(folder.relative_to(place)) for folder in cgroups._find_ancestry("memory", names, mounts, PID)]
 
 
 @pytest.mark.parametrize("kind", ["cgroup", "cgroup2"])
@@ -70,20 +69,20 @@ def test_the_nearest_limit_of_memory(files: dict[str, int], tmp_path: Path, monk
     (own / "memory.max").write_text("max\n")
     (own / "memory.current").write_text("5\n")
     (tmp_path / "memory.stat").write_text(f"anon 5\ninactive_file {50 * MEBI}\n")
-    monkeypatch.setattr(own_groups, "cgroup_ancestry", lambda controller: (own, tmp_path))
-    assert host_memory.total_memory() == 500 * MEBI
-    assert host_memory.available_memory() == 350 * MEBI
+    monkeypatch.setattr(cgroups, "cgroup_ancestry", lambda controller: (own, tmp_path))
+    assert headroom.total_memory() == 500 * MEBI
+    assert headroom.available_memory() == 350 * MEBI
     (own / "memory.stat").write_text(f"hierarchical_memory_limit {400 * MEBI}\n")  # of a group that we do not see
-    assert host_memory.total_memory() == 400 * MEBI
+    assert headroom.total_memory() == 400 * MEBI
 
 
 def test_processes_and_cpu_time_have_limits_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "pids.max").write_text("100")
     (tmp_path / "pids.current").write_text("30")
     (tmp_path / "cpu.max").write_text("50000 100000")
-    monkeypatch.setattr(own_groups, "cgroup_ancestry", lambda controller: (tmp_path,))
-    assert host_room.process_headroom() == 70
-    assert host_room.cpu_headroom() == (0.4, True)
+    monkeypatch.setattr(cgroups, "cgroup_ancestry", lambda controller: (tmp_path,))
+    assert headroom.process_headroom() == 70
+    assert headroom.cpu_headroom() == (0.4, True)
     fault = cpu_load.make(Host(FakeDataPlane(SystemClock()), tmp_path))
     assert fault.resolve(fault.decode({}), NodeContext("here", ())) == ("cpu",)
     (tmp_path / "pids.current").write_text("35")

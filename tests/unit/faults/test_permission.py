@@ -15,11 +15,12 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults import build_fault, targets, touched
+from raftchaos.faults import build_fault
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Host, NodeContext
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.kubernetes import consent
-from raftchaos.faults.processes import pods
+from raftchaos.faults.kubernetes import authorization
+from raftchaos.faults.process import pods
+from raftchaos.faults.runtime import blast_radius, targets
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.cpu_load import CpuLoadParameters
@@ -91,7 +92,7 @@ async def test_no_fault_of_the_catalogue_does_without(tmp_path: Path, monkeypatc
     host = Host(FakeDataPlane(clock), tmp_path, kubernetes_node="worker")
     faults: dict[str, Any] = {name: Watched(build_fault(host, name), did) for name in (*FAULTS, *INTERNAL_FAULTS)}
     monkeypatch.setattr(Watched, "why_not", lambda _: None, raising=False)
-    monkeypatch.setattr("raftchaos.faults.executor.build_authorizer", lambda _: no)
+    monkeypatch.setattr("raftchaos.faults.runtime.executor.build_authorizer", lambda _: no)
     executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=lambda: (), faults=faults)
     assert set(executor.types) == {*FAULTS, *INTERNAL_FAULTS}
     for name in executor.types:
@@ -114,7 +115,7 @@ async def test_what_a_fault_finds_after_the_check_is_asked_about(
 
     clock, others = FakeClock(), set[str]()
     host = Host(FakeDataPlane(clock), tmp_path, kubernetes_node="worker")
-    monkeypatch.setattr("raftchaos.faults.executor.build_authorizer", lambda _: one_by_one)
+    monkeypatch.setattr("raftchaos.faults.runtime.executor.build_authorizer", lambda _: one_by_one)
     faults = {"process_kill": build_fault(host, "process_kill")}
     executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=lambda: (), faults=faults)
     words = ["sleep", f"60.{os.getpid()}"]
@@ -170,17 +171,19 @@ def family() -> Iterator[tuple[int, int]]:
 def in_bank(family: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> int:
     """The process above the one of the pod."""
     groups = {family[1]: f"0::/kubepods.slice/kubepods-pod{BANK.replace('-', '_')}.slice/cri-containerd-1.scope"}
-    monkeypatch.setattr(touched, "read_cgroup_file", lambda pid: groups.get(pid, "0::/system.slice/a.service"))
+    monkeypatch.setattr(blast_radius, "read_cgroup_file", lambda pid: groups.get(pid, "0::/system.slice/a.service"))
     return family[0]
 
 
-def found(target: str, node: NodeContext = NODE, parameters: Parameters | None = None) -> touched.TargetBlastRadius:
-    return touched.find_blast_radius(target, parameters or Parameters(), node)
+def found(
+    target: str, node: NodeContext = NODE, parameters: Parameters | None = None
+) -> blast_radius.TargetBlastRadius:
+    return blast_radius.find_blast_radius(target, parameters or Parameters(), node)
 
 
 def test_who_ends_a_process_touches_those_below_it(family: tuple[int, int], in_bank: int, tmp_path: Path) -> None:
-    both = touched.TargetBlastRadius(node=True, pods=frozenset({BANK}))
-    assert found(f"process:{family[1]}") == touched.TargetBlastRadius(pods=frozenset({BANK}))
+    both = blast_radius.TargetBlastRadius(node=True, pods=frozenset({BANK}))
+    assert found(f"process:{family[1]}") == blast_radius.TargetBlastRadius(pods=frozenset({BANK}))
     assert found(f"process:{in_bank}") == both
     file = tmp_path / "pid"
     file.write_text(str(in_bank))
@@ -189,11 +192,11 @@ def test_who_ends_a_process_touches_those_below_it(family: tuple[int, int], in_b
 
 
 def test_what_nobody_knows_more_about_is_the_whole_node() -> None:
-    whole = touched.TargetBlastRadius(node=True, all_pods=True)
+    whole = blast_radius.TargetBlastRadius(node=True, all_pods=True)
     on_pod = NodeContext("here", (), pods=(CHOSEN,))
     assert found("anything:new") == found("node:worker", on_pod) == whole
-    assert found("anything:new", on_pod) == touched.TargetBlastRadius(pods=frozenset({SHOP}))
-    assert found("process:4194305") == touched.TargetBlastRadius()
+    assert found("anything:new", on_pod) == blast_radius.TargetBlastRadius(pods=frozenset({SHOP}))
+    assert found("process:4194305") == blast_radius.TargetBlastRadius()
 
 
 def test_the_network_of_the_node_leads_to_pods() -> None:
@@ -246,45 +249,48 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Server:
     return made
 
 
-def asked(what: touched.TargetBlastRadius, **mandate: Any) -> str:
+def asked(what: blast_radius.TargetBlastRadius, **mandate: Any) -> str:
     """Why it may not be touched; "" if it may."""
     step = ResolvedStep("a", "a", (), 30.0, pods=(CHOSEN,), mandate=Impersonation(**mandate) if mandate else None)
     try:
-        consent.authorize_fault(what, "worker", step)
+        authorization.authorize_fault(what, "worker", step)
     except Refused as error:
         return error.message
     return ""
 
 
 def test_pods_that_do_not_allow_faults_are_left_alone_by_any_name(server: Server) -> None:
-    bank, shop = (touched.TargetBlastRadius(pods=frozenset({uid})) for uid in (BANK, SHOP))
-    (network,) = touched.names.split_hosts(["10.1.0.0/16"])[0]
+    bank, shop = (blast_radius.TargetBlastRadius(pods=frozenset({uid})) for uid in (BANK, SHOP))
+    (network,) = blast_radius.names.split_hosts(["10.1.0.0/16"])[0]
     assert asked(shop) == ""
-    for reached in (bank, touched.TargetBlastRadius(addresses=(network,))):
+    for reached in (bank, blast_radius.TargetBlastRadius(addresses=(network,))):
         assert asked(reached) == "the fault would touch the pod bank/db, which does not allow faults"
-    assert "does not list on worker" in asked(touched.TargetBlastRadius(pods=frozenset({"0" * 32})))
+    assert "does not list on worker" in asked(blast_radius.TargetBlastRadius(pods=frozenset({"0" * 32})))
     assert asked(shop, spared=("shop",)) == "the fault would touch the pod shop/web-0, which is protected"
     server.annotations["web-0"] = "disabled"
-    for reached in (shop, touched.TargetBlastRadius(controller_path="/apis/apps/v1/namespaces/shop/deployments/web")):
+    for reached in (
+        shop,
+        blast_radius.TargetBlastRadius(controller_path="/apis/apps/v1/namespaces/shop/deployments/web"),
+    ):
         assert "shop/web-0, which does not" in asked(reached)
 
 
 def test_a_node_speaks_for_pods_that_say_nothing(server: Server) -> None:
-    whole = touched.TargetBlastRadius(node=True, all_pods=True)
+    whole = blast_radius.TargetBlastRadius(node=True, all_pods=True)
     assert asked(whole) == ""
     assert "bank/db, which is protected" in asked(whole, spared=("bank",))
     server.annotations["bank"] = "disabled"
     assert "bank/db, which does not allow faults" in asked(whole)
-    assert asked(touched.TargetBlastRadius(node=True)) == ""
+    assert asked(blast_radius.TargetBlastRadius(node=True)) == ""
     del server.annotations["worker"]
-    assert asked(touched.TargetBlastRadius(node=True)) == "the node worker does not allow faults"
+    assert asked(blast_radius.TargetBlastRadius(node=True)) == "the node worker does not allow faults"
 
 
 def test_who_has_applied_it_must_be_allowed_to_reach_there(server: Server) -> None:
     server.annotations["bank"] = "enabled"
-    assert asked(touched.TargetBlastRadius(pods=frozenset({SHOP})), user="bob") == ""
-    assert "bob may not create" in asked(touched.TargetBlastRadius(pods=frozenset({BANK})), user="bob")
-    assert "in all namespaces" in asked(touched.TargetBlastRadius(node=True), user="bob")
+    assert asked(blast_radius.TargetBlastRadius(pods=frozenset({SHOP})), user="bob") == ""
+    assert "bob may not create" in asked(blast_radius.TargetBlastRadius(pods=frozenset({BANK})), user="bob")
+    assert "in all namespaces" in asked(blast_radius.TargetBlastRadius(node=True), user="bob")
 
 
 HTTP = {"url": "http://10.1.0.7:8080/orders"}
@@ -312,13 +318,13 @@ STORE, OUTSIDE = "redis+sentinel://:password@10.2.0.9/main", "redis://192.0.2.1"
 )
 def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks: dict[str, Any]) -> None:
     wanted = orchestration(**asks)
-    consent.authorize_requests(Kubernetes(""), wanted)  # whoever submits it answers for it
+    authorization.authorize_requests(Kubernetes(""), wanted)  # whoever submits it answers for it
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace bank"):
-        consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
+        authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
     with pytest.raises(Refused, match="outside the namespace shop"):
-        consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation(within="shop")))
+        authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation(within="shop")))
     server.may.add("bank")
-    consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
+    authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
 
 
 def test_every_url_of_a_probe_or_a_load_is_marked_as_a_place() -> None:
@@ -336,7 +342,7 @@ def test_every_url_of_a_probe_or_a_load_is_marked_as_a_place() -> None:
 def test_a_probe_that_names_no_place_asks_the_node(server: Server) -> None:
     def asked_by_bob(name: str) -> None:
         wanted = orchestration(steady_state=(ResolvedProbe("a", name, {}, {}),))
-        consent.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
+        authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
 
     for name in ("command", "file", "process", "a new one"):
         with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
@@ -348,7 +354,7 @@ def test_a_probe_that_names_no_place_asks_the_node(server: Server) -> None:
 def test_a_name_that_leads_nowhere_yet_is_not_asked_for_a_user(server: Server) -> None:
     probe = ResolvedProbe("later", "http", {"url": "http://later.invalid/"}, {})
     with pytest.raises(NotFound, match=r"later\.invalid"):
-        consent.authorize_requests(
+        authorization.authorize_requests(
             Kubernetes(""), replace(orchestration(steady_state=(probe,)), mandate=Impersonation("bob"))
         )
 
@@ -363,5 +369,5 @@ def test_what_is_meant_for_a_pod_that_ends_meanwhile_is_not_done_to_the_node(
 
 
 def test_where_there_is_no_kubernetes_operators_may_touch_the_machine() -> None:
-    assert consent.build_authorizer("") is None
+    assert authorization.build_authorizer("") is None
     assert targets.TargetResolver("a", FakeDataPlane(FakeClock()), tuple, None)

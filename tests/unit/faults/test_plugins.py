@@ -19,10 +19,10 @@ from raftchaos.clock import SystemClock
 from raftchaos.errors import InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.faults import PLUGIN_MODULES, build_fault
 from raftchaos.faults.base import Fault, Host, NodeContext
+from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.plugins import executables, packages
-from raftchaos.faults.resources import marks
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.uses import Injection, build_undo_plan
+from raftchaos.faults.runtime.injection import Injection, build_undo_plan
+from raftchaos.faults.stress import process_tree
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.custom import CustomParameters
 from tests.support.fakes.fake_data_plane import FakeDataPlane
@@ -103,10 +103,10 @@ async def test_it_is_reverted_without_the_peer(stage: Stage, tmp_path: Path) -> 
 async def test_what_inject_leaves_running_ends_with_it(stage: Stage) -> None:
     stage.script("inject", "sleep 600 >/dev/null 2>&1 &")
     await stage.inject()
-    token = marks.make_token(stage.host.owner, KEY, TARGET)
-    assert len(marks.stressor_pids(token)) == 1
+    token = process_tree.make_token(stage.host.owner, KEY, TARGET)
+    assert len(process_tree.stressor_pids(token)) == 1
     await stage.fault.revert(KEY, TARGET)
-    assert marks.stressor_pids(token) == []
+    assert process_tree.stressor_pids(token) == []
 
 
 async def test_one_that_fails_says_why(stage: Stage) -> None:

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 
 from raftchaos.clock import SystemClock
 from raftchaos.errors import InjectionFailed
-from raftchaos.faults import pod_ports
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.network import places, where
-from raftchaos.faults.network.places import CommandError, NetNamespace
-from raftchaos.faults.pod_port_state import PodPort
-from raftchaos.faults.pod_ports import PodRedirector
-from raftchaos.faults.proxy_fault import build_proxy_fault
+from raftchaos.faults.kubernetes import inbound_redirect
+from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
+from raftchaos.faults.kubernetes.port_state import PodPort
+from raftchaos.faults.network import netns, target_resolver
+from raftchaos.faults.network.netns import CommandError, NetNamespace
+from raftchaos.faults.proxy.managed import build_proxy_fault
 from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
 from raftchaos.model.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -30,7 +30,7 @@ async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch, require: Callable[[bool, str], None]
 ) -> None:
     require(os.geteuid() == 0, "the rights of root")
-    monkeypatch.setattr(where, "resolve_namespaces", lambda _wanted, _pods: [places.own_namespace()])
+    monkeypatch.setattr(target_resolver, "resolve_namespaces", lambda _wanted, _pods: [netns.own_namespace()])
     proxy = ProxySupervisor(data_dir / "proxy", SystemClock())
     host = Host(proxy=proxy, data_dir=data_dir)
     ports = PodRedirector(host, "latency")
@@ -70,9 +70,11 @@ def reached(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         return {}
 
     monkeypatch.setattr(
-        where, "resolve_namespaces", lambda _, pods: [NetNamespace(int(pods[0].uid), "/proc/1/ns/net", str(pods[0]))]
+        target_resolver,
+        "resolve_namespaces",
+        lambda _, pods: [NetNamespace(int(pods[0].uid), "/proc/1/ns/net", str(pods[0]))],
     )
-    monkeypatch.setattr(places, "call_in", inside)
+    monkeypatch.setattr(netns, "call_in", inside)
     return entered
 
 
@@ -90,7 +92,7 @@ async def test_a_fault_that_is_given_up_leaves_no_socket(data_dir: Path, monkeyp
         made.append(socket.create_server(("127.0.0.1", 0)))
         return made[0]
 
-    monkeypatch.setattr(pod_ports, "_listen_in_pod", listener)
+    monkeypatch.setattr(inbound_redirect, "_listen_in_pod", listener)
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     ports = PodRedirector(host, "latency")
     (target,) = ports.resolve(pods_of(2))
@@ -105,14 +107,14 @@ async def test_a_fault_that_is_given_up_leaves_no_socket(data_dir: Path, monkeyp
 async def test_a_pod_that_cannot_be_reached_keeps_no_other_from_its_lease(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch, reached: list[int]
 ) -> None:
-    monkeypatch.setattr(pod_ports, "install_rules", lambda _said, _fds: [None])
+    monkeypatch.setattr(inbound_redirect, "install_rules", lambda _said, _fds: [None])
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     ports, now = PodRedirector(host, "latency"), SystemClock().boot()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         for number in (1, 2):
             (target,) = ports.resolve(pods_of(number))
             ports.undo_steps("run#0", target)
-            host.pod_ports[target] = PodPort(places.own_namespace(), 80, listener)
+            host.pod_ports[target] = PodPort(netns.own_namespace(), 80, listener)
             await ports.start_redirect("run#0", target, now + 10)
         with pytest.raises(InjectionFailed, match="no answer in time"):
             await ports.renew(now + 20)

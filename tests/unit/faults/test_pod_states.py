@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import ApiServerFailed
-from raftchaos.faults import pod_states
 from raftchaos.faults.base import Host
-from raftchaos.faults.pod_kill import make as pod_kill
-from raftchaos.faults.pod_states import PodWatcher, fetch_pod_health
-from raftchaos.faults.uses import Injection
+from raftchaos.faults.kubernetes import pod_watcher
+from raftchaos.faults.kubernetes.pod_kill import make as pod_kill
+from raftchaos.faults.kubernetes.pod_watcher import PodWatcher, fetch_pod_health
+from raftchaos.faults.runtime.injection import Injection
 from raftchaos.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod
@@ -59,8 +59,8 @@ async def test_what_became_of_pods_is_counted(monkeypatch: pytest.MonkeyPatch) -
             raise ApiServerFailed("no answer", 0)
         return state
 
-    monkeypatch.setattr(pod_states, "_POLL_SECONDS", 0.0)
-    monkeypatch.setattr(pod_states, "fetch_pod_health", look)
+    monkeypatch.setattr(pod_watcher, "_POLL_SECONDS", 0.0)
+    monkeypatch.setattr(pod_watcher, "fetch_pod_health", look)
     states = PodWatcher(clock)
     states.begin("run", (), [WEB])
     in_use = asyncio.Event()

@@ -17,9 +17,9 @@ from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
-from raftchaos.faults.by_hand import OfflineRevertResult, revert_all
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.offline_revert import OfflineRevertResult, revert_all
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep

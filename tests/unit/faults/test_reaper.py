@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.faults.reaper import EXIT_ALREADY_RUNNING, boot_clock
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.watching import WatchedProcess, process_start_time
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.reaper.main import EXIT_ALREADY_RUNNING, boot_clock
+from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from raftchaos.records import wire
 from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
@@ -30,7 +30,7 @@ BOUND = 10 * limits.REVERT_BUDGET  # a reaper has to start first, on a machine t
 MAIN = """
 import sys, time
 from pathlib import Path
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 journal = UndoJournal(Path(sys.argv[1]))
 assert journal.try_lock()
 if sys.argv[2] == "frozen-in-injection":
@@ -73,7 +73,7 @@ class World:
         return main
 
     def start_reaper(self, main: subprocess.Popen[str], *, lease: float = 60.0) -> subprocess.Popen[str]:
-        command = [sys.executable, "-m", "raftchaos.faults.reaper", "--data-dir", str(self.data_dir)]
+        command = [sys.executable, "-m", "raftchaos.faults.reaper.main", "--data-dir", str(self.data_dir)]
         command += ["--main-pid", str(main.pid), "--lease-end", repr(boot_clock() + lease if lease else 0.0)]
         reaper = self._child(command)
         if lease > 1:

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.faults.reaper_journal import ReaperJournal
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undoer import Reverter
+from raftchaos.faults.journal.reverter import Reverter
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.reaper.main import ReaperJournal
 
 PLAN = [{"do": "proxy.revert", "socket": "/nobody", "key": "k", "fault": 0}]
 HANGS = 20.0  # seconds; nobody waits for so long

@@ -12,11 +12,11 @@ import pytest
 from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.faults import build_fault
-from raftchaos.faults import executor as executing
 from raftchaos.faults.base import Host
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.replaced import TrackedTargets, track_targets
-from raftchaos.faults.uses import Injection
+from raftchaos.faults.runtime import executor as executing
+from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.injection import Injection
+from raftchaos.faults.runtime.monitor import TrackedTargets, track_targets
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod, ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock

@@ -16,11 +16,11 @@ from raftchaos.clock import SystemClock
 from raftchaos.core import reasons
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
-from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.rhythm import beats
-from raftchaos.faults.undo_journal import UndoJournal
-from raftchaos.faults.undo_records import UndoStep
-from raftchaos.faults.uses import undo_parameters
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.injection import undo_parameters
+from raftchaos.faults.runtime.pulse import beats
 from raftchaos.model.faults.custom import CustomParameters
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.parameters import Every, FaultParameters, OneShotParameters, Parameters, Pulse

@@ -18,12 +18,11 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument, NotFound, Refused
-from raftchaos.faults.processes import containers, pods, selecting
-from raftchaos.faults.processes.containers import belongs_to_container, container_ids
-from raftchaos.faults.processes.listening import listening_inodes
-from raftchaos.faults.processes.proc import ProcessHandle, ProcessStatus, read_process
-from raftchaos.faults.processes.undo import resume
-from raftchaos.faults.processes.units import is_in_cgroup
+from raftchaos.faults.process import containers, pods, selector
+from raftchaos.faults.process.containers import belongs_to_container, container_ids
+from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, listening_inodes, read_process
+from raftchaos.faults.process.systemd import is_in_cgroup
+from raftchaos.faults.process.undo import resume
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.process_kill import ProcessKillParameters
 from raftchaos.model.fitting import parse_model_or_raise
@@ -49,7 +48,7 @@ EVERYBODY = [ProcessStatus(1, 0, "S", "init", ("/sbin/init",)), KERNEL, NGINX, J
     ],
 )
 def test_patterns(name: str | None, command_line: str | None, pids: list[int]) -> None:
-    assert [each.pid for each in selecting.filter_by_patterns(EVERYBODY, name, command_line)] == pids
+    assert [each.pid for each in selector.filter_by_patterns(EVERYBODY, name, command_line)] == pids
 
 
 def test_a_command_that_was_given_the_pattern_is_not_meant() -> None:
@@ -57,28 +56,28 @@ def test_a_command_that_was_given_the_pattern_is_not_meant() -> None:
     inject = ("raftchaos", "fault", "inject", "process_kill", "--set", "commandLine=*checkout.jar*")
     around = ("sh", "-c", " ".join(inject))
     everybody = [*EVERYBODY, ProcessStatus(20, 4, "S", "sh", around), ProcessStatus(21, 5, "S", "raftchaos", inject)]
-    assert list(selecting.filter_by_patterns(everybody, None, "*checkout.jar*")) == [JAVA]
+    assert list(selector.filter_by_patterns(everybody, None, "*checkout.jar*")) == [JAVA]
     redis = ProcessStatus(22, 6, "S", "redis-server", ("/usr/bin/redis-server *:6379",))
-    assert list(selecting.filter_by_patterns([redis], None, "*:6379")) == [redis]
+    assert list(selector.filter_by_patterns([redis], None, "*:6379")) == [redis]
 
 
 def test_the_guard() -> None:
-    assert selecting.check_selection([KERNEL, NGINX], {11}, "x") == [NGINX]
+    assert selector.check_selection([KERNEL, NGINX], {11}, "x") == [NGINX]
     with pytest.raises(NotFound, match="only threads of the kernel"):
-        selecting.check_selection([KERNEL], (), "x")
+        selector.check_selection([KERNEL], (), "x")
     with pytest.raises(NotFound, match="found no process for x"):
-        selecting.check_selection([], (), "x")
+        selector.check_selection([], (), "x")
     with pytest.raises(Refused, match=r"this peer itself: process 11 \(java\)"):
-        selecting.check_selection([NGINX, JAVA], {11}, "x")
+        selector.check_selection([NGINX, JAVA], {11}, "x")
     with pytest.raises(Refused, match="init"):
-        selecting.check_selection(EVERYBODY, (), "x")
+        selector.check_selection(EVERYBODY, (), "x")
     with pytest.raises(Refused, match="at most 200"):
-        selecting.check_selection([ProcessStatus(pid, 1, "S", "a", ("a",)) for pid in range(300, 501)], (), "x")
+        selector.check_selection([ProcessStatus(pid, 1, "S", "a", ("a",)) for pid in range(300, 501)], (), "x")
 
 
 def test_targets_fit_and_stay_different() -> None:
-    assert selecting.make_target_name("process", "12") == "process:12"
-    long = [selecting.make_target_name("processes", "x" * 300 + end) for end in "ab"]
+    assert selector.make_target_name("process", "12") == "process:12"
+    long = [selector.make_target_name("processes", "x" * 300 + end) for end in "ab"]
     assert long[0] != long[1]
     assert all(len(name) == 2 * limits.MAX_NAME_LENGTH for name in long)
 
@@ -284,7 +283,7 @@ def test_a_pid_file_that_is_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
     """Opening one waits for a writer, and the thread that waits is lost for taking faults back."""
     os.mkfifo(tmp_path / "pid")
     with pytest.raises(Refused, match="it is not a regular file"):
-        selecting.read_pid_file(str(tmp_path / "pid"))
+        selector.read_pid_file(str(tmp_path / "pid"))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to others")
@@ -292,22 +291,22 @@ def test_a_pid_file_of_a_user_names_only_what_that_user_may_signal(tmp_path: Pat
     (tmp_path / "run").mkdir()
     file = tmp_path / "run" / "pid"
     file.write_text(str(os.getpid()))
-    assert selecting.read_pid_file(str(file)) == os.getpid()
+    assert selector.read_pid_file(str(file)) == os.getpid()
     os.chown(file, 65534, 65534)
     with pytest.raises(Refused, match="names a process of the user 0, and another user can change it"):
-        selecting.read_pid_file(str(file))
+        selector.read_pid_file(str(file))
     with subprocess.Popen(["sleep", "60"], user=65534) as other:
         file.write_text(str(other.pid))
-        assert selecting.read_pid_file(str(file)) == other.pid
+        assert selector.read_pid_file(str(file)) == other.pid
         os.chown(file, 0, 0)
         os.chown(file.parent, 65534, 65534)  # written before the service became another user
-        assert selecting.read_pid_file(str(file)) == other.pid
+        assert selector.read_pid_file(str(file)) == other.pid
         file.unlink()
         (tmp_path / "init").write_text("1")
         file.symlink_to(tmp_path / "init")
         os.lchown(file, 65534, 65534)
         with pytest.raises(Refused, match="names a process of the user 0"):
-            selecting.read_pid_file(str(file))
+            selector.read_pid_file(str(file))
         other.kill()
 
 

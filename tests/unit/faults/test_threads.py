@@ -8,7 +8,7 @@ import sys
 import threading
 from collections.abc import Sequence
 
-from raftchaos.faults.threads import Batcher
+from raftchaos.threads import Batcher
 
 
 def test_what_is_asked_for_meanwhile_is_done_in_one_go() -> None:
@@ -37,7 +37,7 @@ def test_what_is_asked_for_meanwhile_is_done_in_one_go() -> None:
 
 _END = """
 import asyncio, threading
-from raftchaos.faults.threads import Together
+from raftchaos.threads import Together
 
 began = threading.Event()
 

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from raftchaos.core.proxied import ProxySpec
-from raftchaos.faults import undo_journal
+from raftchaos.faults.journal import store as journal_store
 from tests.support.faults.executor_driver import STEP, ExecutorDriver, PlaceholderSocket
 
 
 async def test_it_is_compacted_while_runs_come_and_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(undo_journal, "_MIN_COMPACTION_BYTES", 8 * 1024)
-    monkeypatch.setattr(undo_journal, "MAX_DONE_RECORDS", 10)
+    monkeypatch.setattr(journal_store, "_MIN_COMPACTION_BYTES", 8 * 1024)
+    monkeypatch.setattr(journal_store, "MAX_DONE_RECORDS", 10)
     bench = ExecutorDriver(tmp_path)
     for name in bench.names:
         await bench.proxy.add_proxy(ProxySpec(name, "127.0.0.1:1", "127.0.0.1:2"), PlaceholderSocket())

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftchaos.errors import DataCorrupt
-from raftchaos.faults import undo_records
-from raftchaos.faults.undo_journal import MAX_DONE_RECORDS, LockTimeoutError, UndoJournal
-from raftchaos.faults.undo_records import UndoRecord
+from raftchaos.faults.journal import records as journal_records
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.journal.store import MAX_DONE_RECORDS, LockTimeoutError, UndoJournal
 
 PLAN = [{"do": "proxy.revert", "socket": "/x/proxy.sock", "key": "t/1/0/a/1#0@web", "fault": 0}]
 
@@ -131,7 +131,7 @@ def test_every_flipped_bit_before_the_last_record_is_found(tmp_path: Path) -> No
     filled(tmp_path)
     file = tmp_path / "undo" / "journal"
     data = file.read_bytes()
-    last = len(undo_records.encode_done_entry("t/1/0/a/1", ({"touched": 3},), "main"))
+    last = len(journal_records.encode_done_entry("t/1/0/a/1", ({"touched": 3},), "main"))
     for at in range(len(data) - last):
         file.write_bytes(data[:at] + bytes([data[at] ^ 0x10]) + data[at + 1 :])
         with pytest.raises(DataCorrupt, match="journal") as raised:
@@ -142,7 +142,7 @@ def test_every_flipped_bit_before_the_last_record_is_found(tmp_path: Path) -> No
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(data: bytes) -> None:
     with contextlib.suppress(ValueError):
-        undo_records.parse_journal(undo_records.MAGIC + data)
+        journal_records.parse_journal(journal_records.MAGIC + data)
 
 
 def test_a_compaction_keeps_what_is_open_and_the_newest_that_are_done(tmp_path: Path) -> None:
@@ -192,5 +192,5 @@ def test_what_stood_for_a_process_pushes_out_no_run(tmp_path: Path) -> None:
 
 def test_the_reaper_imports_nothing_heavy() -> None:
     heavy = ["asyncio", "pydantic", "aiohttp", "pysyncobj", "yaml", "uvloop", "psutil", "prometheus_client"]
-    code = f"import sys, raftchaos.faults.reaper; print([name for name in {heavy!r} if name in sys.modules])"
+    code = f"import sys, raftchaos.faults.reaper.main; print([name for name in {heavy!r} if name in sys.modules])"
     assert subprocess.check_output([sys.executable, "-c", code], text=True).strip() == "[]"

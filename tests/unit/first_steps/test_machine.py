@@ -11,8 +11,8 @@ import pytest
 from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.config import PeerSettings
-from raftchaos.faults import needs
-from raftchaos.faults.needs import REQUIREMENTS
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.first_steps import machine
 from raftchaos.first_steps.dependencies import sockets
 from raftchaos.first_steps.machine import Check, check_disk, check_machine
@@ -22,7 +22,7 @@ from raftchaos.model.faults import FAULTS
 @pytest.fixture(autouse=True)
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The probes of the faults have tests of their own."""
-    monkeypatch.setattr(needs, "check_requirement", lambda name: None)
+    monkeypatch.setattr(capabilities, "check_requirement", lambda name: None)
     monkeypatch.setattr(machine, "sockets", list)
 
 
@@ -70,7 +70,7 @@ def test_what_is_missing_is_told_once_with_all_faults_that_need_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lacking = {"nftables": "nft is not installed", "systemd": "no systemd", "cgroup2": "v1", "ioController": "v1"}
-    monkeypatch.setattr(needs, "check_requirement", lacking.get)
+    monkeypatch.setattr(capabilities, "check_requirement", lacking.get)
     checks = found(tmp_path)
     users = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
     assert checks["nftables"] == Check(

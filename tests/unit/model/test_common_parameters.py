@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import convert
 
-from raftchaos.faults.proxy_fault import encode_for_proxy
+from raftchaos.faults.proxy.managed import encode_for_proxy
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.model.parameters import Every, Pulse
 from raftchaos.model.parameters.common import CommonParameters

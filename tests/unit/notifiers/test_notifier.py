@@ -15,13 +15,12 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos import limits
+from raftchaos import limits, threads
 from raftchaos.clock import SystemClock
 from raftchaos.core.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.notifiers.notifier import DeliveryError, Notifier
-from raftchaos.subprocesses import apart
 from raftchaos.subprocesses.launch import free_port
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
@@ -172,7 +171,7 @@ async def test_a_machine_without_room_for_another_thread_tries_again(
     async with NotificationReceiver() as receiver:
         notifier = webhook(tmp_path, receiver.url.replace("127.0.0.1", "localhost"))
         with monkeypatch.context() as patched:
-            patched.setattr(apart, "start_new_thread", full)
+            patched.setattr(threads, "start_new_thread", full)
             assert "cannot connect to it" in await failure(notifier)
         await notifier.send(VERDICT)
 

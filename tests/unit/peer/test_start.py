@@ -13,16 +13,16 @@ import pytest
 
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.errors import HostEnvironmentError, NotFound
-from raftchaos.faults.by_hand import revert_all
-from raftchaos.faults.processes.proc import read_process
-from raftchaos.faults.reaper_process import reaper_command
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.offline_revert import revert_all
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.process.procfs import read_process
+from raftchaos.faults.reaper.supervisor import reaper_command
 
 _START = """
 import sys, time, types
 from pathlib import Path
 from raftchaos.config import peer_settings
-from raftchaos.faults.undo_journal import UndoJournal
+from raftchaos.faults.journal.store import UndoJournal
 
 def run(settings, directory, offered, eager):
     end = time.monotonic() + 20

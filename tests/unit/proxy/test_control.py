@@ -19,7 +19,7 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
-from raftchaos.faults.undo_plan import UndoPass
+from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.identity.local import is_listening
 from raftchaos.proxy.control import protocol as control_protocol
 from raftchaos.proxy.control.server import open_control_socket

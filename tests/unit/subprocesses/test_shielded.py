@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.subprocesses.shielded import shielded
+from raftchaos.threads import shielded
 
 
 async def test_work_that_fails_when_nobody_waits_any_more_is_no_traceback() -> None:

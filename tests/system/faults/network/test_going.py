@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.base import NodeContext
-from raftchaos.faults.network import places
-from raftchaos.faults.processes import pods
+from raftchaos.faults.network import netns
+from raftchaos.faults.process import pods
 from raftchaos.model.resolved import Pod
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
@@ -163,6 +163,6 @@ def test_a_tool_of_an_injection_holds_the_lock_of_its_main(hosts: TwoHosts, tmp_
     """Killed during it, main leaves a reaper that waits for the end of what it has started."""
     file = tmp_path / "lock"
     with file.open("w") as held:
-        for place in (places.own_namespace(), places.named_namespace(hosts.here)):
-            said = places.run(place, ["readlink", f"/proc/self/fd/{held.fileno()}"], fds=[held.fileno()])
+        for place in (netns.own_namespace(), netns.named_namespace(hosts.here)):
+            said = netns.run(place, ["readlink", f"/proc/self/fd/{held.fileno()}"], fds=[held.fileno()])
             assert said.strip() == str(file)

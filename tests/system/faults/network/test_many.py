@@ -10,14 +10,14 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from raftchaos.faults.network import netlink, nftables, places, rules
+from raftchaos.faults.journal.plan import UndoPass
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.network import netlink, netns, nftables, ruleset
 from raftchaos.faults.network.netlink import NetlinkMessage
-from raftchaos.faults.network.places import CommandError
-from raftchaos.faults.network.putting import install_rules
-from raftchaos.faults.network.rules import PacketMatch, RuleSpec, drop_action
-from raftchaos.faults.threads import Batcher
-from raftchaos.faults.undo_plan import UndoPass
-from raftchaos.faults.undo_records import UndoRecord
+from raftchaos.faults.network.netns import CommandError
+from raftchaos.faults.network.nftables import install_rules
+from raftchaos.faults.network.ruleset import PacketMatch, RuleSpec, drop_action
+from raftchaos.threads import Batcher
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, FaultFactory, measure_network
 
@@ -28,21 +28,21 @@ NAMES = [f"partition_{number:03}" for number in range(300)]
 
 def text_of(name: str, table: str = TABLE) -> str:
     """A partition that touches nobody."""
-    return rules.render_rules(
+    return ruleset.render_rules(
         RuleSpec(table, name, f"partition {name}", PacketMatch(ports=((1, 1),)), drop_action(100)), 60.0
     )
 
 
 @pytest.fixture
-def place(hosts: TwoHosts) -> Iterator[places.NetNamespace]:
+def place(hosts: TwoHosts) -> Iterator[netns.NetNamespace]:
     """A namespace with so many uses of ours, and a table of the host."""
-    made = places.named_namespace(hosts.here)
+    made = netns.named_namespace(hosts.here)
     assert set(install_rules([(made, text_of(name)) for name in NAMES])) == {None}
     yield made
     assert hosts.nft().count("table ") == 1, "that of the host"
 
 
-def test_many_are_undone_together(place: places.NetNamespace) -> None:
+def test_many_are_undone_together(place: netns.NetNamespace) -> None:
     whose = {"do": "network.rules", "table": TABLE, "inode": place.inode, "path": place.path}
     records = [UndoRecord(name, 0, "continuous", ({**whose, "name": name},)) for name in [*NAMES, "gone"]]
     with UndoPass() as one_pass:
@@ -51,19 +51,19 @@ def test_many_are_undone_together(place: places.NetNamespace) -> None:
     assert not any(problem for _, _, problem in found)
 
 
-def test_those_that_are_gone_keep_no_others_from_living_on(place: places.NetNamespace) -> None:
-    assert places.call_in(place, lambda: nftables.delete(TABLE, NAMES[::2])) == {}
-    assert set(places.call_in(place, lambda: nftables.renew(TABLE, NAMES, 0.001))) == set(NAMES[::2])
+def test_those_that_are_gone_keep_no_others_from_living_on(place: netns.NetNamespace) -> None:
+    assert netns.call_in(place, lambda: nftables.delete(TABLE, NAMES[::2])) == {}
+    assert set(netns.call_in(place, lambda: nftables.renew(TABLE, NAMES, 0.001))) == set(NAMES[::2])
     until = time.monotonic() + 20
-    while places.call_in(place, lambda: nftables.is_live(TABLE, NAMES[1])):
+    while netns.call_in(place, lambda: nftables.is_live(TABLE, NAMES[1])):
         assert time.monotonic() < until, "it has the end that it had before"
         time.sleep(0.01)
-    assert set(places.call_in(place, lambda: nftables.renew(TABLE, NAMES, 60.0))) == set(NAMES), "what has ended stays"
-    assert places.call_in(place, lambda: nftables.list_live(TABLE)) == {}
-    assert places.call_in(place, lambda: nftables.delete(TABLE, NAMES)) == {}
+    assert set(netns.call_in(place, lambda: nftables.renew(TABLE, NAMES, 60.0))) == set(NAMES), "what has ended stays"
+    assert netns.call_in(place, lambda: nftables.list_live(TABLE)) == {}
+    assert netns.call_in(place, lambda: nftables.delete(TABLE, NAMES)) == {}
 
 
-def test_whoever_lists_the_rules_of_the_host_hardly_notices_many(hosts: TwoHosts, place: places.NetNamespace) -> None:
+def test_whoever_lists_the_rules_of_the_host_hardly_notices_many(hosts: TwoHosts, place: netns.NetNamespace) -> None:
     """`nft` begins anew whenever something changes while it reads."""
     end = threading.Event()
 
@@ -71,7 +71,7 @@ def test_whoever_lists_the_rules_of_the_host_hardly_notices_many(hosts: TwoHosts
         while not end.wait(1.0):
             assert nftables.renew(TABLE, NAMES, 60.0) == {}
 
-    renewing = threading.Thread(target=places.call_in, args=(place, renew))
+    renewing = threading.Thread(target=netns.call_in, args=(place, renew))
     renewing.start()
     try:
         for what in ("tables", "ruleset"):
@@ -81,12 +81,12 @@ def test_whoever_lists_the_rules_of_the_host_hardly_notices_many(hosts: TwoHosts
     finally:
         end.set()
         renewing.join()
-    assert places.call_in(place, lambda: nftables.delete(TABLE, NAMES)) == {}
+    assert netns.call_in(place, lambda: nftables.delete(TABLE, NAMES)) == {}
 
 
 def test_no_rules_of_others_go_with_the_last_ones(hosts: TwoHosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another fault begins while the table is looked at: it stays, and so does the table of another peer."""
-    place, transact = places.named_namespace(hosts.here), netlink.transact
+    place, transact = netns.named_namespace(hosts.here), netlink.transact
     assert install_rules([(place, text_of("one")), (place, text_of("one", "raftchaos_other"))]) == [None, None]
     coming = [text_of("two")]
 
@@ -97,10 +97,10 @@ def test_no_rules_of_others_go_with_the_last_ones(hosts: TwoHosts, monkeypatch: 
 
     with monkeypatch.context() as patched:
         patched.setattr(netlink, "transact", after_another)
-        assert places.call_in(place, lambda: nftables.delete(TABLE, ["one"])) == {}
-    assert places.call_in(place, lambda: nftables.list_live(TABLE)) == {"two": "partition two"}
-    assert places.call_in(place, lambda: nftables.delete(TABLE, ["two"])) == {}
-    assert set(places.call_in(place, nftables.list_tables)) == {"raftchaos_other", "of_the_host"}
+        assert netns.call_in(place, lambda: nftables.delete(TABLE, ["one"])) == {}
+    assert netns.call_in(place, lambda: nftables.list_live(TABLE)) == {"two": "partition two"}
+    assert netns.call_in(place, lambda: nftables.delete(TABLE, ["two"])) == {}
+    assert set(netns.call_in(place, nftables.list_tables)) == {"raftchaos_other", "of_the_host"}
 
 
 async def test_each_of_many_tells_its_own_effect(hosts: TwoHosts, make: FaultFactory) -> None:
@@ -116,11 +116,11 @@ async def test_each_of_many_tells_its_own_effect(hosts: TwoHosts, make: FaultFac
 
 async def test_many_are_put_on_together_and_a_bad_one_harms_no_other(hosts: TwoHosts) -> None:
     """Each call of `nft` takes as long as there are tables."""
-    putting, place = Batcher(install_rules), places.named_namespace(hosts.here)
+    putting, place = Batcher(install_rules), netns.named_namespace(hosts.here)
     texts = ["add table inet one\n", "nonsense\n", "add table inet two\n"]
     found = await asyncio.gather(*(putting.submit((place, text)) for text in texts), return_exceptions=True)
     assert [type(each) for each in found] == [type(None), CommandError, type(None)]
-    assert {"one", "two"} < set(places.call_in(place, nftables.list_tables))
+    assert {"one", "two"} < set(netns.call_in(place, nftables.list_tables))
 
     giving_up = asyncio.create_task(putting.submit((place, "add table inet three\n")))
     await asyncio.sleep(0)
@@ -128,4 +128,4 @@ async def test_many_are_put_on_together_and_a_bad_one_harms_no_other(hosts: TwoH
     giving_up.cancel()
     with pytest.raises(asyncio.CancelledError):
         await giving_up
-    assert "three" in places.call_in(place, nftables.list_tables), "it waits for the end of what has begun"
+    assert "three" in netns.call_in(place, nftables.list_tables), "it waits for the end of what has begun"

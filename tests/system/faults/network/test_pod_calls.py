@@ -24,9 +24,10 @@ from click.testing import CliRunner
 from raftchaos.cli import proxy as command
 from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
-from raftchaos.faults import build_fault, pod_calls
+from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.network import names, nftables, places, where
+from raftchaos.faults.kubernetes import outbound_redirect
+from raftchaos.faults.network import host_resolver, netns, nftables, target_resolver
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.described import explain_no_effect
 from raftchaos.model.resolved import Pod
@@ -70,8 +71,8 @@ class World:
     """The pod with its init container, and the peer of its node."""
 
     def __init__(self, hosts: TwoHosts, folder: Path, provider: Path) -> None:
-        self.hosts, self.provider, self.place = hosts, provider, places.named_namespace(hosts.here)
-        self.volume = pod_calls.certificate_volume(POD)
+        self.hosts, self.provider, self.place = hosts, provider, netns.named_namespace(hosts.here)
+        self.volume = outbound_redirect.certificate_volume(POD)
         self.volume.mkdir(parents=True)
         made = CliRunner().invoke(command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca", str(provider)])
         assert made.exit_code == 0, made.exception
@@ -91,7 +92,7 @@ class World:
         trusted = self.provider if pinned else self.volume / "trusted" / "ca-certificates.crt"
         connection = http.client.HTTPConnection(host)
         self.connections.callback(connection.close)
-        with places.call_in(self.place, lambda: socket.create_connection((address, 443), 10)) as sock:
+        with netns.call_in(self.place, lambda: socket.create_connection((address, 443), 10)) as sock:
             connection.sock = ssl.create_default_context(cafile=trusted).wrap_socket(sock, server_hostname=host)
         return connection
 
@@ -119,7 +120,7 @@ def provider(hosts: TwoHosts, tmp_path: Path) -> Iterator[Path]:
     file.write_bytes(b"".join(create_server_certificate([PAY, MAIL, OTHER])))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(file)
-    with places.call_in(places.named_namespace(hosts.there), lambda: Server(("::", 443), Provider)) as server:
+    with netns.call_in(netns.named_namespace(hosts.there), lambda: Server(("::", 443), Provider)) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield file
@@ -131,11 +132,11 @@ async def world(
     hosts: TwoHosts, provider: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[World]:
     """Whatever a test does, nothing is left in the pod's network or of its keys."""
-    monkeypatch.setattr(pod_calls, "KUBELET_PODS_DIRECTORY", tmp_path / "pods")
+    monkeypatch.setattr(outbound_redirect, "KUBELET_PODS_DIRECTORY", tmp_path / "pods")
     monkeypatch.setattr(
-        where, "resolve_namespaces", lambda *_: [replace(places.named_namespace(hosts.here), pod=str(POD))]
+        target_resolver, "resolve_namespaces", lambda *_: [replace(netns.named_namespace(hosts.here), pod=str(POD))]
     )
-    monkeypatch.setattr(names, "resolve_names_blocking", lambda _: [ip_network(V4)])
+    monkeypatch.setattr(host_resolver, "resolve_names_blocking", lambda _: [ip_network(V4)])
     made, before = World(hosts, tmp_path, provider), hosts.look()
     assert isinstance(made.host.proxy, ProxySupervisor)
     await made.host.proxy.start()
@@ -239,9 +240,7 @@ async def test_the_proxy_verifies_the_service_and_serves_no_stranger(world: Worl
     (port,) = world.host.pod_ports.values()
     assert port.listener is not None
     own = TwoHosts.HERE[0], port.listener.getsockname()[1]
-    with places.call_in(
-        places.named_namespace(world.hosts.there), lambda: socket.create_connection(own, 10)
-    ) as stranger:
+    with netns.call_in(netns.named_namespace(world.hosts.there), lambda: socket.create_connection(own, 10)) as stranger:
         stranger.sendall(b"GET / HTTP/1.1\r\n\r\n")
         with pytest.raises(ConnectionResetError):
             stranger.recv(1)
@@ -261,7 +260,7 @@ async def test_the_lease_and_the_undo_plan_end_it_without_main(world: World) -> 
     kept = world.connect(OTHER)
     assert (status(kept), world.ask()) == (200, 503)
     step = fault.plan[-1]
-    assert not places.call_in(world.place, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
+    assert not netns.call_in(world.place, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
     wait_until(lambda: "expires" not in world.hosts.nft(), 10, "the lease has ended for the kernel")
     assert (status(kept), world.ask(pinned=True)) == (200, 200)
     assert fault.reap()["touched"] == 1

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import Refused, UsageError
-from raftchaos.faults import needs
+from raftchaos.faults.runtime import capabilities
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.netem_checks import NetemChecks
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
@@ -94,14 +94,14 @@ async def test_the_interface_is_that_which_leads_to_the_hosts(hosts: TwoHosts, m
 
 @pytest.mark.parametrize("check", NetemChecks.NAMES)
 async def test_netem(hosts: TwoHosts, tmp_path: Path, require: Callable[[bool, str], None], check: str) -> None:
-    require(not needs.check_requirement("netem"), "netem in the kernel")
+    require(not capabilities.check_requirement("netem"), "netem in the kernel")
     await getattr(NetemChecks(hosts, tmp_path), check)()
 
 
 def test_without_netem_it_says_what_to_use(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     problem = FaultDriver("network_delay", {}, tmp_path).fault.unsupported_reason()
-    if needs.check_requirement("netem"):
+    if capabilities.check_requirement("netem"):
         assert problem is not None
         assert problem.startswith("this kernel cannot delay packets; use the proxy")
     else:

@@ -113,7 +113,7 @@ except Refused as error:
 WRAPPED = """
 import subprocess, time
 from pathlib import Path
-from raftchaos.faults.processes.proc import first_of
+from raftchaos.faults.process.procfs import first_of
 
 started = []
 for last in "500", "100":

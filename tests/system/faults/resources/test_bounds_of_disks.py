@@ -14,7 +14,7 @@ import pytest
 
 from raftchaos.errors import Refused
 from raftchaos.faults.base import NodeContext
-from raftchaos.faults.resources import counts, disks
+from raftchaos.faults.stress import filesystems, progress_file
 from raftchaos.model.safety import SELF_HARM
 from tests.support.disk_space import free_bytes
 from tests.support.host.fault_driver import FaultDriver
@@ -85,7 +85,7 @@ def test_a_file_system_in_a_file_has_no_more_room_than_the_disk_below(mounted: C
     subprocess.run(["mkfs.ext2", "-q", str(below / "image")], check=True)
     inside = mounted("-o", "loop", str(below / "image"))
     assert free_bytes(inside) > 900 * MEBIBYTE
-    assert disks.free_bytes(str(inside)) < 200 * MEBIBYTE
+    assert filesystems.free_bytes(str(inside)) < 200 * MEBIBYTE
 
 
 async def test_the_default_is_a_size(mounted: Callable[..., Path], make: StressorFaultFactory) -> None:
@@ -96,7 +96,7 @@ async def test_the_default_is_a_size(mounted: Callable[..., Path], make: Stresso
     assert fault.foretell() == (f"takes 1 GiB of none (tmpfs, mounted on {big}), where 3 GiB are free",)
     await fault.inject()
     counted = Path(fault.plan[0]["folder"])  # a helper that gets no processor to end by itself counts no more
-    await until(lambda: counts.read_progress(counted).effect.get("reached") == 1024 * MEBIBYTE, 60)
+    await until(lambda: progress_file.read_progress(counted).effect.get("reached") == 1024 * MEBIBYTE, 60)
     assert free_bytes(big) == 2 * 1024 * MEBIBYTE
     assert (await fault.revert())["reached"] == 1024 * MEBIBYTE
 

@@ -26,7 +26,7 @@ LIMITS = {
 }
 SAYS = """
 import json
-from raftchaos.faults.resources import host_memory, host_room
+from raftchaos.faults.stress import host_memory, host_room
 print(json.dumps([host_memory.total(), host_room.processes(), host_room.cpus()]))
 """
 ENTER = 'echo 0 > "$0"/cgroup.procs && exec "$@"'
@@ -88,7 +88,7 @@ def test_a_container_has_its_own_group_in_place_of_the_root(limited: Limited, na
 HOLDS = """
 import asyncio, json, sys
 from pathlib import Path
-from raftchaos.faults.resources import host_memory
+from raftchaos.faults.stress import host_memory
 from tests.support.host.fault_driver import OneFault
 
 async def hold():
@@ -116,8 +116,8 @@ def test_all_memory_of_a_group_leaves_its_floor(limited: Limited, below: tuple[s
 
 FILLS = """
 import json
-from raftchaos.faults.resources import host_memory
-from raftchaos.faults.resources.loads.memory import MemoryLoad
+from raftchaos.faults.stress import host_memory
+from raftchaos.faults.stress.stressors.memory import MemoryLoad
 room = 60 << 20
 load = MemoryLoad({"bytes": 1 << 30, "asked": room, "floor": host_memory.available() - room})
 load.start()

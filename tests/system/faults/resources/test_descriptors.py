@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.faults.processes import proc
-from raftchaos.faults.processes.looking import SharedScan
+from raftchaos.faults.process import procfs
+from raftchaos.faults.process.scan_cache import SharedScan
 from tests.support.host.fault_driver import INJECTION_KEY
 from tests.support.host.stressor_processes import StressorFaultFactory, read_proc_file, stressor_process_tree
 from tests.support.waiting import until
@@ -106,8 +106,8 @@ async def test_many_processes_get_their_limits_back_together(
 ) -> None:
     """Whether their children have a lowered limit, too, takes a look at all processes: not one for each of them."""
     looks = []
-    look = proc._scan_process_tree
-    monkeypatch.setattr(proc, "_shared_process_tree", SharedScan(lambda: looks.append(0) or look()))
+    look = procfs._scan_process_tree
+    monkeypatch.setattr(procfs, "_shared_process_tree", SharedScan(lambda: looks.append(0) or look()))
     fault = make("file_descriptors", commandLine=f"sleep 600.{os.getpid()}")
     before = [read_proc_file(process.pid, "limits") for process in sleepers]
     await fault.inject()

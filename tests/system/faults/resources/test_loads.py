@@ -17,8 +17,8 @@ import psutil
 import pytest
 
 from raftchaos.errors import InjectionFailed, Refused
-from raftchaos.faults.resources import groups, undo
-from raftchaos.faults.resources.loads.cpu import CpuStressor
+from raftchaos.faults.stress import cgroups, undo
+from raftchaos.faults.stress.stressors.cpu import CpuStressor
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory, read_proc_file, stressor_process_tree
 from tests.support.waiting import until
@@ -209,7 +209,7 @@ async def test_memory_leaves_a_floor(make: StressorFaultFactory, monkeypatch: py
 @pytest.fixture
 def stranger(require: Callable[[bool, str], None]) -> Iterator[subprocess.Popen[bytes]]:
     """A process that is of no load."""
-    require(bool(groups.stressor_cgroup_path("any")), "cgroup v2")
+    require(bool(cgroups.stressor_cgroup_path("any")), "cgroup v2")
     made = subprocess.Popen(["sleep", "600"])
     yield made
     made.kill()

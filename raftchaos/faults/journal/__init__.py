@@ -1,0 +1,21 @@
+"""The undo journal: a write-ahead log that lets any process revert the faults of a node.
+
+Before a run is injected, an *undo record* is synced to disk. It contains the run's *undo plan*, a list of idempotent
+*undo steps* in the form of plain data. The record is *open* until the faults are reverted, and is then marked *done*.
+A process that reverts records without the main process increments the *epoch*, so that the main process notices.
+
+Storage:
+
+- `records` defines the records and the file format.
+- `store` reads and writes the file, and provides its lock and epoch.
+- `async_store` wraps the store for the main process's event loop.
+- `mirror` keeps a copy of the open records outside the data directory.
+
+Reverting:
+
+- `plan` executes undo plans.
+- `reverter` reverts records first and marks them done later, so that no revert waits for a disk.
+- `offline_revert` implements `raftchaos fault revert`, which works without a running peer.
+
+The reaper imports this package, so this file imports nothing.
+"""

@@ -1,0 +1,214 @@
+"""The main process's asynchronous access to the undo journal.
+
+A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on it, and
+reverted runs are marked done once the disk responds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos import limits
+from raftchaos.clock import Clock
+from raftchaos.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, Refused
+from raftchaos.faults.journal.records import Effects, JournalContents, UndoStep
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.threads import shielded
+
+_LOCK_TIMEOUT_SECONDS: Final = 5.0
+"""How long the main process waits for the lock, which the reaper holds while it reverts."""
+_REFRESH_INTERVAL_SECONDS: Final = 0.1
+"""The shortest interval between two reads of the changes made by other processes."""
+
+_LOCK_POLL_SECONDS: Final = 0.01
+
+
+class AsyncUndoJournal:
+    """An asyncio wrapper of `UndoJournal` with a cached snapshot. Raises `DataCorrupt` if the file is damaged."""
+
+    def __init__(self, data_dir: Path, clock: Clock) -> None:
+        self._file = UndoJournal(data_dir)
+        self._clock = clock
+        self._thread = ThreadPoolExecutor(1, "undo-journal")
+        self._writer_lock = asyncio.Lock()
+        self._current_write: asyncio.Future[Any] | None = None
+        """The write that the holder of `_writer_lock` has submitted to the thread."""
+        self._contents = self._file.scan()
+        self._epoch = self._file.epoch
+        self.leftover_runs = frozenset(self._contents.unfinished)
+        """The runs of earlier incarnations that were still open when this process started."""
+        self._stalled_write: asyncio.Future[Any] | None = None
+        """The write that was in progress when `mark_done` timed out."""
+        self._refreshing: asyncio.Future[bool] | None = None
+        self._next_refresh_at = 0.0
+        self._corruption: DataCorrupt | None = None
+        self._pending_marks: dict[str, Effects] = {}
+        """The effects of the runs that are reverted but not yet marked done."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when another process has written to the journal."""
+
+    @property
+    def lock_fd(self) -> int:
+        """See `UndoJournal.lock_fd`."""
+        return self._file.lock_fd
+
+    # ---- reading
+
+    @property
+    def contents(self) -> JournalContents:
+        """The cached contents, including this process's writes. Reading a stale cache starts a background refresh."""
+        if self._corruption is not None:
+            raise self._corruption
+        loop = asyncio.get_running_loop()
+        if self._refreshing is None and loop.time() >= self._next_refresh_at:
+            self._refreshing = loop.run_in_executor(self._thread, self._refresh)
+            self._refreshing.add_done_callback(self._on_refreshed)
+        return self._contents
+
+    @property
+    def epoch(self) -> int:
+        """The cached `UndoJournal.epoch`. It is guaranteed to be current only while the lock is held."""
+        return self._epoch
+
+    def _refresh(self) -> bool:
+        """Read the journal and its epoch, and return whether either has changed."""
+        old_contents = self._contents
+        old_epoch = self._epoch
+        self._contents, self._epoch = self._file.scan(), self._file.epoch
+        return self._contents is not old_contents or self._epoch != old_epoch
+
+    def _on_refreshed(self, refresh: asyncio.Future[bool]) -> None:
+        self._refreshing = None
+        self._next_refresh_at = refresh.get_loop().time() + _REFRESH_INTERVAL_SECONDS
+        if refresh.cancelled():
+            return
+        error = refresh.exception()
+        if isinstance(error, DataCorrupt):
+            self._corruption = error
+        if error is not None or refresh.result():  # After a read error, the cached contents remain.
+            self.on_change()
+
+    # ---- writing
+
+    @contextlib.asynccontextmanager
+    async def locked(self) -> AsyncIterator[None]:
+        """Hold the journal's lock exclusively for the current task, with the cache up to date."""
+        async with self.exclusive_writer():
+            await self._write_under_lock(lambda: None)
+            yield
+
+    @contextlib.asynccontextmanager
+    async def exclusive_writer(self) -> AsyncIterator[None]:
+        """Make the current task this process's only writer. Its first write takes the journal's lock.
+
+        If the task is canceled during a write, both locks are held until that write finishes, because concurrent writes
+        would corrupt the file.
+        """
+        await self._writer_lock.acquire()
+        try:
+            yield
+        finally:
+            if self._current_write is None or self._current_write.done():
+                self._release()
+            else:
+                self._current_write.add_done_callback(lambda _: self._release())
+
+    async def record_open(self, run: str, kind: str, plan: Iterable[UndoStep], holder: str = "") -> None:
+        """Write the pending done marks, and then a new record. Call this within `locked` or `exclusive_writer`."""
+        marks = dict(self._pending_marks)
+
+        def write() -> None:
+            self._file.mark_all_done(marks, "main")
+            self._file.record_open(run, kind, plan, holder)
+
+        await self._write_under_lock(write)
+        self._clear_pending_marks(marks)
+
+    async def mark_done(self, run: str, effects: Effects) -> Effects:
+        """Mark a run as done, together with all pending marks.
+
+        Returns the effects as the journal has them, since another process may have marked the run first.
+
+        Raises:
+            RaftchaosError: If the write takes longer than `limits.UNDO_WRITE`. The mark is then written later, at the
+                latest before the next run is opened.
+        """
+        self._pending_marks[run] = effects
+        if self._stalled_write is not None and not self._stalled_write.done():
+            raise self._disk_timeout_error()
+        try:
+            async with asyncio.timeout(limits.UNDO_WRITE_TIMEOUT), self.exclusive_writer():
+                if run in self._pending_marks:
+                    marks = dict(self._pending_marks)
+                    await self._write_under_lock(lambda: self._file.mark_all_done(marks, "main"))
+                    self._clear_pending_marks(marks)
+        except TimeoutError:
+            self._stalled_write = self._current_write
+            raise self._disk_timeout_error() from None
+        return self._contents.reverted.get(run, effects)
+
+    async def save_past_effects(self, run: str, effects: Effects) -> None:
+        """Call `UndoJournal.save_past_effects`, unless the run is already marked done."""
+
+        def save() -> None:
+            with contextlib.suppress(RaftchaosError):
+                if run in self._file.scan().unfinished:
+                    self._file.save_past_effects(run, effects)
+
+        await asyncio.get_running_loop().run_in_executor(self._thread, save)
+
+    async def compact(self, forget: Iterable[str]) -> bool:
+        """Compact the file if it is large enough, dropping the done records of `forget`. Returns whether it was."""
+        if not self._file.needs_compaction:
+            return False
+        forgotten = tuple(forget)
+        async with self.exclusive_writer():
+            await self._write_under_lock(lambda: self._file.compact(forgotten))
+        return True
+
+    def close(self) -> None:
+        """Close the files."""
+        self._thread.shutdown(wait=False, cancel_futures=True)
+        self._file.close()
+
+    # ---- helpers
+
+    def _disk_timeout_error(self) -> HostEnvironmentError:
+        return HostEnvironmentError(
+            f"the disk of the undo journal has not responded for {limits.UNDO_WRITE_TIMEOUT:g} s"
+        )
+
+    def _release(self) -> None:
+        if self._file.is_locked:
+            self._file.unlock()
+        self._writer_lock.release()
+
+    async def _write_under_lock(self, write: Callable[[], object]) -> None:
+        """Take the lock if necessary and call `write`, in a single job because thread switches are slow."""
+        deadline = self._clock.boot() + _LOCK_TIMEOUT_SECONDS
+        while True:
+            self._current_write = asyncio.get_running_loop().run_in_executor(self._thread, self._try_write, write)
+            if await shielded(self._current_write):
+                return
+            if self._clock.boot() > deadline:
+                raise Refused(f"another process holds the undo journal for {_LOCK_TIMEOUT_SECONDS:g} s")
+            await asyncio.sleep(_LOCK_POLL_SECONDS)
+
+    def _try_write(self, write: Callable[[], object]) -> bool:
+        if not self._file.is_locked and not self._file.try_lock():
+            return False
+        try:
+            write()
+        finally:
+            with contextlib.suppress(RaftchaosError):  # The next write reports the error.
+                self._refresh()
+        return True
+
+    def _clear_pending_marks(self, marks: dict[str, Effects]) -> None:
+        for run in marks:
+            self._pending_marks.pop(run, None)

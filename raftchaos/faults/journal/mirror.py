@@ -1,0 +1,71 @@
+"""A copy of the undo journal's open records outside the data directory.
+
+A user may empty the data directory after its peer was killed with active faults. The mirror lets the next start revert
+them anyway. Like faults in the kernel and in processes, it lasts until the machine reboots.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+from functools import cached_property
+from pathlib import Path
+
+from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
+from raftchaos.faults.journal.records import MAGIC, UndoRecord, encode_open_entry, parse_journal
+from raftchaos.files import directory_id
+from raftchaos.identity.local import runtime_directory
+
+log = logging.getLogger(__name__)
+
+
+class JournalMirror:
+    """The mirror of one data directory, with a file for each open run.
+
+    Write errors are ignored, because the journal is authoritative for as long as it exists.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir.absolute()
+
+    @cached_property
+    def _directory(self) -> Path:
+        """The mirror's directory, named after the data directory's path and the identity of its parent.
+
+        The data directory's own inode changes when it is recreated, and the path alone may be the same in another
+        container.
+        """
+        location = f"{directory_id(self._data_dir.parent)} {self._data_dir}"
+        return runtime_directory() / f"undo-{hashlib.sha256(location.encode()).hexdigest()[:24]}"
+
+    def enable(self) -> None:
+        """Create the mirror's directory when a peer starts. Until then, no records are mirrored."""
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            self._directory.mkdir(mode=0o700, exist_ok=True)
+
+    def add(self, record: UndoRecord) -> None:
+        """Mirror an open record."""
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            self._path_for(record.run).write_bytes(MAGIC + encode_open_entry(record))
+
+    def remove(self, run: str) -> None:
+        """Remove the record of a reverted run."""
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            self._path_for(run).unlink()
+
+    def open_records(self) -> list[UndoRecord]:
+        """Return all mirrored records."""
+        records: list[UndoRecord] = []
+        with contextlib.suppress(OSError, HostEnvironmentError):
+            for file in sorted(self._directory.iterdir()):
+                try:
+                    records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
+                except ValueError:
+                    continue  # Its peer was killed while writing it.
+                except UnsupportedFormat as error:
+                    log.error("a fault may still be active: %s; %s", error, error.hint)
+        return records
+
+    def _path_for(self, run: str) -> Path:
+        return self._directory / hashlib.sha256(run.encode()).hexdigest()[:24]

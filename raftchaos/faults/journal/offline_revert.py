@@ -1,0 +1,186 @@
+"""Reverts every fault in the undo journal of a data directory, without a cluster or a running peer.
+
+    python -m raftchaos.faults.journal.offline_revert --data-dir D --patience S
+
+A worker process does the work, because a process that is blocked on a disk cannot exit and would block the user's
+shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will report
+again. If it misses that deadline, the caller returns and the worker continues alone.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import select
+import shlex
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos import errors
+from raftchaos.errors import HostEnvironmentError, NotFound, RaftchaosError
+from raftchaos.faults.journal.mirror import JournalMirror
+from raftchaos.faults.journal.reverter import Reverter
+from raftchaos.faults.journal.store import LockTimeoutError, UndoJournal
+from raftchaos.hints import decode_hint, encode_hint
+from raftchaos.subprocesses import starting
+
+RETRY_TIMEOUT_SECONDS: Final = 10.0
+"""How long failed reverts are retried."""
+_STARTUP_TIMEOUT_SECONDS: Final = 10.0
+"""Python starts slowly on a busy machine."""
+_PASS_TIMEOUT_SECONDS: Final = 10.0
+_DISK_TIMEOUT_SECONDS: Final = 3.0
+_LOCK_TIMEOUT_SECONDS: Final = 1.0
+"""After this time the worker reverts without the journal's lock, and again once it has the lock."""
+_MAX_LOCK_ATTEMPTS: Final = 3
+_RETRY_DELAY_SECONDS: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class OfflineRevertResult:
+    """The outcome of reverting the open records of a data directory."""
+
+    reverted: tuple[str, ...]
+    """The runs that were reverted."""
+    left: dict[str, str]
+    """The reason for each run that could not be reverted, or could not be marked done."""
+
+
+def revert_all(data_dir: Path) -> OfflineRevertResult:
+    """Execute every open undo plan. A peer that uses the directory notices, and ends its runs as interrupted.
+
+    Raises:
+        NotFound: If the directory has no undo journal.
+        DataCorrupt: If the journal is damaged.
+        HostEnvironmentError: If the journal cannot be read.
+    """
+    arguments = ("--data-dir", str(data_dir.absolute()), "--patience", str(RETRY_TIMEOUT_SECONDS))
+    command = starting.python_command("-m", "raftchaos.faults.journal.offline_revert", *arguments)
+    worker = starting.start(
+        command,
+        starting.inherited_environment(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    report = _read_last_report(worker)
+    if "error" in report:
+        raise getattr(errors, report["error"])(report["message"], hint=decode_hint(report))
+    if report.get("ended"):
+        raise HostEnvironmentError(
+            f"the revert process ended with exit code {report['ended']}",
+            hint=f"see its output: {shlex.join([*command[:-1], '0'])}",
+        )
+    if "found" not in report:
+        raise HostEnvironmentError(
+            f"the undo journal in {data_dir} could not be read: its disk is not responding",
+            hint="its faults end with the lease of its peer; check the disk",
+        )
+    return OfflineRevertResult(tuple(run for run in report["found"] if run not in report["left"]), report["left"])
+
+
+def _read_last_report(worker: starting.Process) -> dict[str, Any]:
+    """Return the worker's last report, once it has exited or has missed the deadline for its next one."""
+    assert worker.stdout is not None
+    report: dict[str, Any] = {"within": _STARTUP_TIMEOUT_SECONDS}
+    with worker.stdout as pipe:
+        # `select.select` cannot handle descriptors above 1023.
+        partial_line = b""
+        poller = select.poll()
+        poller.register(pipe, select.POLLIN)
+        while poller.poll(report["within"] * 1000):
+            data = os.read(pipe.fileno(), 65536)
+            if not data:
+                report["ended"] = worker.wait()
+                break
+            *lines, partial_line = (partial_line + data).split(b"\n")
+            if lines:
+                report = json.loads(lines[-1])
+        else:
+            worker.returncode = 0  # The worker continues alone, and is never waited for.
+    return report
+
+
+# ---- the worker
+
+
+def _send_report(within: float, **fields: Any) -> None:
+    """Report progress, and promise the next report within `within` seconds."""
+    with contextlib.suppress(OSError):  # The caller has stopped listening.
+        os.write(sys.stdout.fileno(), json.dumps({"within": within, **fields}).encode() + b"\n")
+
+
+def _run_worker(data_dir: Path, timeout: float) -> None:
+    _send_report(_DISK_TIMEOUT_SECONDS)
+    if not (data_dir / "undo").is_dir() and not JournalMirror(data_dir).open_records():
+        hint = "pass the --data-dir of the peer that you want to clean up"
+        raise NotFound(f"found no undo journal in {data_dir}", hint=hint)
+    journal = UndoJournal(data_dir)
+    with contextlib.suppress(LockTimeoutError):
+        journal.recover(_LOCK_TIMEOUT_SECONDS)
+    reverter = Reverter(journal, "command")
+    all_runs: dict[str, None] = {}
+    deadline = time.monotonic() + timeout
+    lock_attempts_left = _MAX_LOCK_ATTEMPTS
+    while True:
+        locked = journal.try_lock_for(_LOCK_TIMEOUT_SECONDS)
+        if not locked:
+            lock_attempts_left -= 1
+        records = journal.open_records()
+        all_runs.update((record.run, None) for record in records)
+        in_progress = dict.fromkeys(
+            (record.run for record in records), "an undo step has not ended: it may wait for a disk"
+        )
+        _send_report(_PASS_TIMEOUT_SECONDS, found=list(all_runs), left=in_progress)
+        still_active = reverter.undo(records)
+        problems = dict(still_active)
+        if locked:
+            unmarked = dict.fromkeys(reverter.unmarked, "it is reverted; this will be recorded when the disk responds")
+            _send_report(_DISK_TIMEOUT_SECONDS, found=list(all_runs), left=problems | unmarked)
+            problems |= _mark_done_and_unlock(journal, reverter)
+        else:
+            problems |= dict.fromkeys(
+                reverter.unmarked, "it was reverted, but its peer holds the undo journal: try again"
+            )
+            reverter.require_second_pass()
+        _send_report(
+            _RETRY_DELAY_SECONDS + _LOCK_TIMEOUT_SECONDS + _DISK_TIMEOUT_SECONDS, found=list(all_runs), left=problems
+        )
+        if (locked and not still_active) or not lock_attempts_left or time.monotonic() >= deadline:
+            return
+        time.sleep(_RETRY_DELAY_SECONDS)
+
+
+def _mark_done_and_unlock(journal: UndoJournal, reverter: Reverter) -> dict[str, str]:
+    """Mark the reverted runs as done and release the lock. Returns the reason for each run left unmarked."""
+    try:
+        reverter.mark_done()
+    except HostEnvironmentError as error:
+        return dict.fromkeys(reverter.unmarked, f"it is reverted, but this could not be recorded: {error}")
+    finally:
+        journal.unlock()
+    return {}
+
+
+def main() -> None:
+    """Run the worker. Errors are sent as reports, not through the exit code."""
+    parser = argparse.ArgumentParser(prog="raftchaos.faults.journal.offline_revert")
+    parser.add_argument("--data-dir", type=Path, required=True)
+    parser.add_argument("--patience", type=float, default=RETRY_TIMEOUT_SECONDS)
+    options = parser.parse_args()
+    try:
+        _run_worker(options.data_dir, options.patience)
+    except RaftchaosError as error:
+        _send_report(
+            _DISK_TIMEOUT_SECONDS, error=type(error).__name__, message=error.message, **encode_hint(error.hint)
+        )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,251 @@
+"""Executes undo plans, without help from the cluster or the main process.
+
+A plan is a list of idempotent steps in the form of plain data. A step succeeds if its target no longer exists. The
+reaper, the peer's startup and `raftchaos fault revert` use this module, so it is synchronous and has few dependencies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import socket
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos.errors import RevertFailed
+from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
+from raftchaos.faults.runtime import counters as effects_of
+from raftchaos.files import short_socket_path
+from raftchaos.records.wire import send_request
+
+STEP_TIMEOUT_SECONDS: Final = 0.7
+"""The time that a data plane has to respond. After a timeout, the step is retried in the next pass."""
+PLUGIN_STEP_PREFIX: Final = "plugin:"
+"""An undo step `plugin:<type>` is handled by the installed package that provides that fault type."""
+
+_STEP_HANDLERS: Final[dict[str, str]] = {
+    "kubernetes.revert": "raftchaos.faults.kubernetes.remote_journal:revert",
+    "network.calls": "raftchaos.faults.network.undo:end_outbound_redirect",
+    "network.queue": "raftchaos.faults.network.undo:remove_qdisc",
+    "plugins.revert": "raftchaos.faults.plugins.executables:revert",
+    "processes.resume": "raftchaos.faults.process.undo:resume",
+    "resources.end": "raftchaos.faults.stress.undo:stop_stressor",
+    "resources.restore_files": "raftchaos.faults.stress.undo:restore_file_limit",
+    "resources.restore_io": "raftchaos.faults.stress.undo:restore_io_limits",
+}
+"""The handler of each kind of step, as `module:function`. It is imported on first use.
+
+A handler takes the step and returns effect counters. It raises `RevertFailed` if the step must be retried.
+"""
+
+_BATCH_HANDLERS: Final[dict[str, str]] = {"network.rules": "raftchaos.faults.network.undo:delete_rules"}
+"""The handlers of steps that are much cheaper in a batch. Each takes a list and returns a `StepOutcome` per step."""
+
+
+_STEP_PREFIXES_BY_RANK: Final = ("proxy.", "processes.", "network.", "resources.restore", "resources.end")
+"""The order of steps in a pass. Faults that block others come first. Plug-ins match no prefix and come last."""
+_FIRST_SLOW_RANK: Final = _STEP_PREFIXES_BY_RANK.index("resources.restore")
+"""Steps of this rank or higher may be slow, or hang on a disk."""
+
+
+StepOutcome = dict[str, int] | RevertFailed
+"""The effect counters of a step, or the error because of which it must be retried."""
+
+
+class UndoPass:
+    """A single attempt to revert open records. It keeps one connection to each data plane until it is closed."""
+
+    def __init__(self) -> None:
+        self._connections: dict[str, socket.socket | None] = {}
+
+    def __enter__(self) -> UndoPass:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for connection in self._connections.values():
+            if connection is not None:
+                connection.close()
+
+    def undo(self, record: UndoRecord) -> tuple[Effects, str]:
+        """Execute the plan of one record, and return its effects and problem as `undo_all` does."""
+        return next((effects, problem) for _, effects, problem in self.undo_all([record]))
+
+    def undo_all(self, records: Iterable[UndoRecord]) -> Iterator[tuple[UndoRecord, Effects, str]]:
+        """Execute the plans of many records. Every step is attempted, even if others fail.
+
+        Steps that can be batched run first. The records follow, those with slow steps last, so that a hung plug-in
+        delays no other fault. Within a record, slow injections are reverted concurrently after the others. The steps of
+        one injection run in reverse order.
+
+        Yields:
+            Each record when it is finished, the counters of its faults, and a description of what failed ("" on
+            success).
+        """
+        ordered = sorted(records, key=_record_rank)
+        batched = self._run_batches(ordered)
+        for record, outcomes in zip(ordered, batched, strict=True):
+            yield record, *self._undo_record(record, outcomes)
+
+    def _run_batches(self, records: Sequence[UndoRecord]) -> list[dict[int, StepOutcome]]:
+        """Run the steps that can be batched, and return each record's outcomes by the step's index in its plan.
+
+        If a plan repeats a step, only the occurrence that is due first is batched. The other must run in its place
+        between other steps.
+        """
+        outcomes: list[dict[int, StepOutcome]] = [{} for _ in records]
+        for kind in (*_BATCH_HANDLERS, "proxy.revert"):
+            positions: list[tuple[int, int]] = []
+            for record_index, record in enumerate(records):
+                index_by_step = {repr(step): index for index, step in enumerate(record.plan) if step.get("do") == kind}
+                positions += [(record_index, index) for index in index_by_step.values()]
+            if not positions:
+                continue
+            try:
+                handler = self.revert_on_proxies if kind == "proxy.revert" else _import_handler(_BATCH_HANDLERS[kind])
+                batch_outcomes = list(handler([records[record_index].plan[index] for record_index, index in positions]))
+            except Exception as error:  # noqa: BLE001 - a failed batch must not stop the other steps
+                batch_outcomes = [RevertFailed(f"the undo steps {kind} failed: {type(error).__name__}: {error}")] * len(
+                    positions
+                )
+            for (record_index, index), outcome in zip(positions, batch_outcomes, strict=True):
+                outcomes[record_index][index] = outcome
+        return outcomes
+
+    def _undo_record(self, record: UndoRecord, batched: Mapping[int, StepOutcome]) -> tuple[Effects, str]:
+        steps_by_injection: dict[int, list[int]] = {}
+        for index in reversed(range(len(record.plan))):
+            steps_by_injection.setdefault(int(record.plan[index].get("use", 0)), []).append(index)
+        slow = [
+            steps
+            for steps in steps_by_injection.values()
+            if any(_step_rank(record.plan[index]) >= _FIRST_SLOW_RANK for index in steps)
+        ]
+        quick = [steps for steps in steps_by_injection.values() if steps not in slow]
+        undo = partial(self._undo_injection, record.plan, batched)
+        outcomes = list(map(undo, quick))
+        if len(slow) > 1:
+            with ThreadPoolExecutor(len(slow), "undo") as threads:
+                outcomes += threads.map(undo, slow)
+        else:
+            outcomes += map(undo, slow)
+        totals: list[dict[str, int]] = [
+            {"touched": 0} for _ in range(max((fault for fault, *_ in outcomes), default=-1) + 1)
+        ]
+        for fault, effect, _ in outcomes:
+            effects_of.add(totals[fault], effect)
+        return tuple(totals), "; ".join(dict.fromkeys(failure for *_, failures in outcomes for failure in failures))
+
+    def _undo_injection(
+        self, plan: Sequence[UndoStep], batched: Mapping[int, StepOutcome], steps: Sequence[int]
+    ) -> tuple[int, dict[str, int], list[str]]:
+        """Run the steps with the given indexes, and return their fault's index, its counters and the failures."""
+        total = {"touched": 0}
+        failures = []
+        for index in steps:
+            step = plan[index]
+            try:
+                outcome = batched[index] if index in batched else self._handler_for(str(step.get("do")))(step)
+                if isinstance(outcome, RevertFailed):
+                    raise outcome
+                effects_of.add(total, outcome)
+            except RevertFailed as error:
+                failures.append(str(error))
+            except Exception as error:  # noqa: BLE001 - a failed step must not stop the other steps
+                failures.append(f"the undo step {step.get('do')} failed: {type(error).__name__}: {error}")
+        return int(plan[steps[0]].get("fault", 0)), total, failures
+
+    def _handler_for(self, name: str) -> Callable[[UndoStep], dict[str, int]]:
+        if name.startswith(PLUGIN_STEP_PREFIX):
+            from raftchaos.faults.plugins.packages import find_undo_handler
+
+            return find_undo_handler(name.removeprefix(PLUGIN_STEP_PREFIX))
+        if name in _BATCH_HANDLERS:
+            return lambda step: _import_handler(_BATCH_HANDLERS[name])([step])[0]
+        if name not in _STEP_HANDLERS:
+            raise RevertFailed(f"this release knows no undo step {name!r}")
+        handler: Callable[[UndoStep], dict[str, int]] = _import_handler(_STEP_HANDLERS[name])
+        return handler
+
+    def revert_on_proxies(self, steps: Sequence[UndoStep]) -> list[StepOutcome]:
+        """Revert proxy faults with one request per data plane. A data plane that has exited has no faults."""
+        keys_by_socket: dict[str, list[str]] = {}
+        for step in steps:
+            keys_by_socket.setdefault(str(step["socket"]), []).append(str(step["key"]))
+        responses = {path: self._revert_on_data_plane(path, keys) for path, keys in keys_by_socket.items()}
+        outcomes: list[StepOutcome] = []
+        for step in steps:
+            response = responses[str(step["socket"])]
+            outcomes.append(response if isinstance(response, RevertFailed) else response.get(str(step["key"]), {}))
+        return outcomes
+
+    def _revert_on_data_plane(self, path: str, keys: list[str]) -> dict[str, dict[str, int]] | RevertFailed:
+        try:
+            response = self._request(path, {"id": 1, "do": "revert", "what": keys})
+        except (OSError, ValueError) as error:
+            reason = str(error) or type(error).__name__
+            return RevertFailed(f"the proxy process behind {path} does not respond: {reason}")
+        if response is None:
+            return {}
+        if response.get("error") is not None:
+            return RevertFailed(f"the proxy process could not revert {', '.join(keys[:3])}: {response['error']}")
+        return {
+            str(key): {str(name): int(count) for name, count in dict(effect).items()}
+            for key, effect in dict(response["answer"]).items()
+        }
+
+    def _request(self, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
+        """Send a request to a data plane and return the response, or None if the data plane is not running."""
+        for attempt in (1, 2):
+            if path not in self._connections:
+                self._connections[path] = _connect(path)
+            connection = self._connections[path]
+            if connection is None:
+                return None
+            try:
+                return send_request(connection, request, time.monotonic() + STEP_TIMEOUT_SECONDS)
+            except (OSError, ValueError) as error:
+                connection.close()
+                del self._connections[path]
+                if attempt == 2 or not isinstance(error, ConnectionError):
+                    raise  # Otherwise the process may just have died, which reconnecting will show.
+        raise AssertionError("unreachable")
+
+
+def _import_handler(reference: str) -> Any:
+    module, _, function = reference.partition(":")
+    return getattr(importlib.import_module(module), function)
+
+
+def _step_rank(step: UndoStep) -> int:
+    name = str(step.get("do"))
+    return next(
+        (rank for rank, prefix in enumerate(_STEP_PREFIXES_BY_RANK) if name.startswith(prefix)),
+        len(_STEP_PREFIXES_BY_RANK),
+    )
+
+
+def _record_rank(record: UndoRecord) -> int:
+    return max(map(_step_rank, record.plan), default=0)
+
+
+def may_hang(record: UndoRecord) -> bool:
+    """Return whether reverting a record may hang, in a plug-in or on the files of a stressor or a limit."""
+    return _record_rank(record) >= _FIRST_SLOW_RANK
+
+
+def _connect(path: str) -> socket.socket | None:
+    """Connect to a control socket, or return None if no process listens on it."""
+    with contextlib.ExitStack() as stack:
+        connection = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+        connection.settimeout(STEP_TIMEOUT_SECONDS)
+        try:
+            with short_socket_path(Path(path)) as name:
+                connection.connect(name)
+        except (FileNotFoundError, ConnectionRefusedError):
+            return None
+        stack.pop_all()
+        return connection

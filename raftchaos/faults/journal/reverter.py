@@ -1,0 +1,100 @@
+"""Reverts open undo records on behalf of the reaper or of `raftchaos fault revert`.
+
+Reverting a record and marking it done are separate operations, so that a revert never waits for the disk.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterable
+from concurrent.futures import Executor, Future
+from typing import Final
+
+from raftchaos.errors import RaftchaosError
+from raftchaos.faults.journal.plan import UndoPass, may_hang
+from raftchaos.faults.journal.records import Effects, UndoRecord
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.runtime import counters as effects_of
+
+SLOW_STEP_TIMEOUT_SECONDS: Final = 1.6
+"""How long a pass waits for steps that may hang. A plug-in may take this long."""
+
+
+class Reverter:
+    """Reverts each record once, and remembers it until it can be marked done."""
+
+    def __init__(self, journal: UndoJournal, by: str, slow_executor: Executor | None = None) -> None:
+        """Create a reverter.
+
+        Args:
+            by: The name of this process in the journal. See `UndoRecord.by`.
+            slow_executor: Runs the records that may hang, so that they delay no others. If it is None, all records run
+                in the caller's thread.
+        """
+        self._journal = journal
+        self._process_name = by
+        self._slow_executor = slow_executor
+        self._in_progress: dict[str, Future[tuple[Effects, str]]] = {}
+        self.unmarked: dict[str, Effects] = {}
+        """The effects of the runs that are reverted but not yet marked done."""
+        self._earlier_effects: dict[str, Effects] = {}
+
+    def undo(self, records: Iterable[UndoRecord]) -> dict[str, str]:
+        """Make one attempt to revert the records that are not yet reverted. This does not access the journal.
+
+        Returns the reason for each run that is still active.
+        """
+        pending = [record for record in records if record.run not in self.unmarked]
+        slow_records = [record for record in pending if self._slow_executor is not None and may_hang(record)]
+        for record in slow_records:
+            if self._slow_executor is not None and record.run not in self._in_progress:
+                self._in_progress[record.run] = self._slow_executor.submit(_undo_record, record)
+        problems: dict[str, str] = {}
+        with UndoPass() as undo_pass:
+            for record, effects, problem in undo_pass.undo_all(
+                [candidate for candidate in pending if candidate.run not in self._in_progress]
+            ):
+                problems[record.run] = self._record_outcome(record.run, effects, problem)
+        deadline = time.monotonic() + SLOW_STEP_TIMEOUT_SECONDS
+        for record in slow_records:
+            try:
+                effects, problem = self._in_progress[record.run].result(max(0.0, deadline - time.monotonic()))
+            except TimeoutError:
+                problems[record.run] = "an undo step has not ended yet: it may wait for a disk"
+            else:
+                del self._in_progress[record.run]
+                problems[record.run] = self._record_outcome(record.run, effects, problem)
+        return {run: problem for run, problem in problems.items() if problem}
+
+    def _record_outcome(self, run: str, effects: Effects, problem: str) -> str:
+        if not problem:
+            self.unmarked[run] = effects_of.max_per_fault(self._earlier_effects.pop(run, ()), effects)
+        return problem
+
+    def require_second_pass(self) -> None:
+        """Make the next pass revert the unmarked runs again. Without the lock, an injection may have raced with it."""
+        self._earlier_effects |= self.unmarked
+        self.unmarked.clear()
+
+    def mark_done(self) -> None:
+        """Increment the epoch and mark the reverted runs as done in one write. This requires the journal's lock.
+
+        Raises:
+            HostEnvironmentError: If the write fails. The faults are still reverted, and only the marks are missing.
+        """
+        with contextlib.suppress(OSError, RaftchaosError):  # A live main process still sees the done marks.
+            self._journal.increment_epoch()
+        reverted = dict(self.unmarked)
+        load_past = self._journal.load_past_effects
+        self._journal.mark_all_done(
+            {run: effects_of.sum_per_fault(load_past(run), effects) for run, effects in reverted.items()},
+            self._process_name,
+        )
+        for run in reverted:
+            self.unmarked.pop(run, None)
+
+
+def _undo_record(record: UndoRecord) -> tuple[Effects, str]:
+    with UndoPass() as undo_pass:
+        return undo_pass.undo(record)

@@ -1,0 +1,226 @@
+"""Authorizes faults, probes, hooks and loads on Kubernetes.
+
+There are two checks. The node and the pods in a fault's blast radius must *consent* to faults through an annotation,
+which is read at the time of injection. In addition, the user who applied the experiment must have access to every
+namespace that it reaches. In sets of namespaces, "" stands for the node itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from raftchaos.errors import NotFound, Refused, UsageError
+from raftchaos.faults.base import NodeContext
+from raftchaos.faults.kubernetes.patch_fault import fetch_pod
+from raftchaos.faults.network import host_resolver
+from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
+from raftchaos.faults.runtime.targets import Authorizer
+from raftchaos.hints import RunCommand
+from raftchaos.kubernetes import (
+    ACCESS_REVIEWS_PATH,
+    CONSENT_ANNOTATION,
+    Json,
+    Kubernetes,
+    build_access_review,
+    consent_annotation,
+    describe_denial,
+    in_cluster_url,
+    is_allowed,
+)
+from raftchaos.model.mandate import Impersonation
+from raftchaos.model.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.part import SpecModel
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.probes.base import find_hosts
+from raftchaos.model.resolved import ResolvedOrchestration, ResolvedStep
+
+Address = IPv4Address | IPv6Address
+
+_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "traffic"})
+"""The probes that only read data which monitoring or the peers have already collected."""
+_NARROW_TARGET_HINT: Final = "narrow the selection"
+_STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
+"""The annotation with the ID that a static pod has on its node in place of its UID."""
+
+
+def build_authorizer(kubernetes_node: str) -> Authorizer | None:
+    """Return the check that precedes every injection on a Kubernetes node, or None outside of Kubernetes.
+
+    Only Kubernetes knows who owns a workload. Elsewhere, running a peer on a machine implies consent to faults on it.
+    """
+
+    def authorize(target: str, parameters: Parameters, node: NodeContext, step: ResolvedStep) -> None:
+        authorize_fault(find_blast_radius(target, parameters, node), kubernetes_node, step)
+
+    return authorize if kubernetes_node else None
+
+
+def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) -> None:
+    """Check that everything in a blast radius consents to faults, and that the step's user may access it.
+
+    Raises:
+        Refused: If either check fails.
+        ApiServerFailed: If the answer is unknown.
+    """
+    try:
+        server = Kubernetes(in_cluster_url())
+    except UsageError as error:
+        raise Refused(f"it is unknown whether the node {node} allows faults: {error}", hint=error.hint) from None
+    namespaces = {""} if radius.node else set[str]()
+    if radius.node and consent_annotation(server.get(f"/api/v1/nodes/{node}")) != "enabled":
+        raise Refused(
+            f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT_ANNOTATION}=enabled"
+        )
+    protected = step.mandate.spared if step.mandate else ()
+    checker = _ConsentChecker(server)
+    for pod in _affected_pods(server, radius, node, step):
+        namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected}, ""))
+    if radius.all_pods:  # The node's consent covers its pods, except those that opt out.
+        for pod in _list_pods_on_node(server, node):
+            checker.check(pod, set(protected).difference(SYSTEM_NAMESPACES), "enabled")
+    if step.mandate is not None:
+        _check_user(server, step.mandate, namespaces)
+
+
+def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
+    """Check that the user may access everything that an experiment's loads, hooks and probes contact.
+
+    A request that names neither a host nor a namespace needs access to the node. Passive probes need no permission.
+
+    Raises:
+        Refused: If the user lacks access.
+        NotFound: If a host cannot be resolved.
+        ApiServerFailed: If the answer is unknown.
+    """
+    if experiment.mandate is None or not (experiment.mandate.user or experiment.mandate.within):
+        return
+    probes = (*experiment.steady_state, *(hook.asks for hook in experiment.hooks))
+    requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
+        (probe_type(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
+        for probe in probes
+        if probe.type not in _PASSIVE_PROBE_TYPES
+    ]
+    requests += [(type(load.sends), load.sends.to_document()) for load in experiment.load]
+    hosts = set[str]()
+    namespaces = set[str]()
+    for parameter_class, parameters in requests:
+        if named_hosts := set(find_hosts(parameter_class, parameters)):
+            hosts |= named_hosts
+        else:
+            namespaces.add(str(parameters.get("namespace", "")))
+    _check_user(server, experiment.mandate, namespaces | set(_namespaces_of_hosts(server, hosts)))
+
+
+def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
+    """Yield the namespaces of the pods and services at the given hosts.
+
+    An address of a node yields "", and an address outside the cluster yields nothing because it needs no permission.
+
+    Raises:
+        NotFound: If a host does not resolve yet. The experiment's author could later point it anywhere.
+    """
+    addresses = {
+        getattr(network[0], "ipv4_mapped", None) or network[0]
+        for network in host_resolver.resolve_names_blocking(hosts)
+    }
+    for address in addresses:
+        if address.is_loopback or address.is_unspecified:
+            yield ""
+        for pod in server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]:
+            if address in _parse_addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
+                yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
+    for service in server.get("/api/v1/services")["items"] if addresses else ():
+        if addresses & _parse_addresses(service["spec"].get("clusterIPs") or ()):
+            yield service["metadata"]["namespace"]
+
+
+def _parse_addresses(texts: Iterable[str]) -> set[Address]:
+    # A headless service has the address "None".
+    return {ip_address(text) for text in texts if text != "None"}
+
+
+class _ConsentChecker:
+    """Checks the consent of pods, and caches that of their namespaces."""
+
+    def __init__(self, server: Kubernetes) -> None:
+        self._server = server
+        self._consent_by_namespace = dict[str, str]()
+
+    def check(self, pod: Json, protected: Collection[str], default: str) -> str:
+        """Return a pod's namespace, or raise `Refused` if it is protected or the pod does not consent.
+
+        Args:
+            default: The consent that applies if neither the pod nor its namespace has the annotation.
+        """
+        namespace = pod["metadata"]["namespace"]
+        name = pod["metadata"]["name"]
+        if namespace in protected:
+            raise Refused(
+                f"the fault would touch the pod {namespace}/{name}, which is protected", hint=_NARROW_TARGET_HINT
+            )
+        if namespace not in self._consent_by_namespace:
+            self._consent_by_namespace[namespace] = consent_annotation(
+                self._server.get(f"/api/v1/namespaces/{namespace}")
+            )
+        if consent_annotation(pod, self._consent_by_namespace[namespace] or default) != "enabled":
+            hint = f"kubectl annotate namespace {namespace} {CONSENT_ANNOTATION}=enabled"
+            raise Refused(f"the fault would touch the pod {namespace}/{name}, which does not allow faults", hint=hint)
+        return str(namespace)
+
+
+def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
+    for namespace in sorted(namespaces):
+        if impersonation.within and namespace != impersonation.within:
+            home = impersonation.within
+            message = f"it is unknown who applied it, so it may not affect anything outside the namespace {home}"
+            raise Refused(message, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
+        if impersonation.user and not is_allowed(
+            server.request("POST", ACCESS_REVIEWS_PATH, build_access_review(impersonation, namespace))
+        ):
+            raise Refused(
+                describe_denial(impersonation.user, namespace),
+                hint="contact the administrator of your Kubernetes roles",
+            )
+
+
+def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, step: ResolvedStep) -> Iterator[Json]:
+    """Yield the current resources of the pods in a blast radius, omitting selected pods that no longer exist."""
+    if radius.controller_path:
+        labels = urlencode(
+            {"labelSelector": server.get(f"{radius.controller_path}/scale")["status"].get("selector", "")}
+        )
+        yield from server.get(f"/api/v1/namespaces/{radius.controller_path.split('/')[5]}/pods?{labels}")["items"]
+    selected = {pod.uid: pod for pod in step.pods}
+    if not (radius.pods - selected.keys() or radius.addresses):
+        for uid in sorted(radius.pods):
+            with suppress(NotFound):
+                yield fetch_pod(server, selected[uid])
+        return
+    unmatched_uids = set(radius.pods - selected.keys())
+    for resource in _list_pods_on_node(server, node):
+        uids = {
+            resource["metadata"]["uid"],
+            (resource["metadata"].get("annotations") or {}).get(_STATIC_POD_ANNOTATION, ""),
+        }
+        addresses = [ip_address(pod_ip["ip"]) for pod_ip in resource["status"].get("podIPs") or ()]
+        has_own_network = not resource["spec"].get("hostNetwork")  # Otherwise the pod has the node's address.
+        if uids & radius.pods or (
+            has_own_network and any(address in network for network in radius.addresses for address in addresses)
+        ):
+            unmatched_uids -= uids
+            yield resource
+    if unmatched_uids:
+        raise Refused(
+            f"the fault would touch a pod that Kubernetes does not list on {node} ({sorted(unmatched_uids)[0]})",
+            hint=_NARROW_TARGET_HINT,
+        )
+
+
+def _list_pods_on_node(server: Kubernetes, node: str) -> list[Json]:
+    pods: list[Json] = server.get(f"/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")["items"]
+    return pods

@@ -1,0 +1,360 @@
+"""Redirects a pod's connections to a proxy inside the pod, so that proxy faults need no change to the application.
+
+While a fault is active, an nftables TPROXY rule delivers new connections for a port of the pod to a proxy that listens
+in the pod's network namespace. The rule applies only until the lease expires, and only while the proxy listens.
+Otherwise connections reach the application directly. Established connections are never moved.
+
+`raftchaos.faults.kubernetes.outbound_redirect` contains what differs for outbound connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import shutil
+import socket
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.address import HTTPS, format_address, parse_service
+from raftchaos.core.proxied import ProxySpec
+from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.faults.base import Host
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes import outbound_redirect
+from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
+from raftchaos.faults.kubernetes.port_state import PodPort
+from raftchaos.faults.network import host_resolver, nftables, ruleset, target_resolver, undo
+from raftchaos.faults.network import netns as network_netns
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.nftables import install_rules
+from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.identity import pod_certificates
+from raftchaos.model.pod_probes import KubeletProbe
+from raftchaos.model.resolved import Pod
+from raftchaos.model.runs import PROXY_TARGET_PREFIX
+from raftchaos.threads import run_blocking
+
+_MANGLE_PRIORITY: Final = -150
+"""The priority of the TPROXY rule, which must run before the pod's own NAT."""
+_RULES_LOST_REASON: Final = "its rules in nftables have lapsed, or were deleted"
+_IP_TRANSPARENT: Final = 19
+"""From linux/in.h. TPROXY delivers connections only to sockets with this option."""
+_IPV6_TRANSPARENT: Final = 75
+"""From linux/in6.h."""
+
+
+@dataclass(slots=True)
+class _RedirectRule:
+    """The nftables rule that redirects connections for one injection."""
+
+    netns: NetNamespace
+    undo_step: UndoStep
+    expires_at: float = 0.0
+    """The expiry time that the kernel has, or 0 unless the rule is known to be installed."""
+    ended_early: bool = False
+    """Whether the rule disappeared while its fault was active."""
+
+
+class PodRedirector:
+    """Manages the pod proxies and redirect rules of one fault type.
+
+    A proxy is shared by the faults of all types through `Host.pod_ports`. An injection calls `acquire_proxy` and
+    `start_redirect`. A revert calls `stop_redirect`, `finish_redirect` and `release_proxy`.
+    """
+
+    def __init__(self, host: Host, fault: str) -> None:
+        self._host = host
+        self._fault_type = fault
+        self._table = ruleset.table_name(host.owner)
+        self._resolved: TargetCache[PodPort] = TargetCache()
+        self._rules: dict[tuple[str, str], _RedirectRule] = {}
+
+    def resolve(self, pods: Sequence[Pod], *, exempt_kubelet: bool = True) -> tuple[str, ...]:
+        """Return a target `proxy:<pod>.<namespace>:<port>` for each port of the pods.
+
+        Args:
+            exempt_kubelet: Whether the faults must not affect the kubelet's probes.
+
+        Raises:
+            Refused: If a pod declares no port.
+            NotFound: If a pod is not on this node.
+        """
+        targets = []
+        for pod in pods:
+            if not pod.ports:
+                raise Refused(f"the pod {pod} declares no port for the fault {self._fault_type}", hint="set `port`")
+            (netns,) = target_resolver.resolve_namespaces(None, [pod])
+            for port in pod.ports:
+                targets.append(_proxy_target(pod, str(port)))
+                probes = [probe for probe in pod.probes if exempt_kubelet and probe.port == port]
+                recognizable = tuple(probe for probe in probes if not probe.tls)
+                self._resolved[targets[-1]] = PodPort(
+                    netns, port, exempt_probes=recognizable, has_tls_probes=len(recognizable) < len(probes)
+                )
+        return tuple(sorted(targets))
+
+    def resolve_calls(self, pods: Sequence[Pod], destination: str, *, terminate_tls: bool) -> tuple[str, ...]:
+        """Return a target `proxy:<pod>.<namespace>:<host>[:<port>]` for each pod's calls to a remote host.
+
+        Args:
+            destination: The remote host, as `HOST[:PORT]`.
+            terminate_tls: Whether the fault needs to read the decrypted traffic.
+
+        Raises:
+            Refused: If TLS must be terminated, but a pod trusts no certificate of raftchaos.
+            NotFound: If a pod is not on this node.
+        """
+        host, port, _ = parse_service(HTTPS + destination)
+        targets = []
+        addresses = []
+        with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
+            addresses = host_resolver.resolve_names_blocking([host])
+        for pod in pods:
+            (netns,) = target_resolver.resolve_namespaces(None, [pod])
+            certificates = pod_certificates.read_from_volume(outbound_redirect.certificate_volume(pod), host)
+            if terminate_tls and not certificates:
+                raise Refused(
+                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault_type} needs here",
+                    hint=f"give it the init container `raftchaos proxy trust {host}` "
+                    "(docs/how-to/payment-provider.md), or use a fault of connections, such as latency",
+                )
+            targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
+            self._resolved[targets[-1]] = PodPort(netns, port, calls=OutboundCalls(host, addresses, certificates))
+        return tuple(sorted(targets))
+
+    def is_pod_target(self, target: str) -> bool:
+        """Return whether a target was resolved to a port or the calls of a pod."""
+        return target in self._resolved
+
+    def exempt_probes(self, target: str) -> tuple[KubeletProbe, ...]:
+        """Return the kubelet's probes that faults on a target must not affect."""
+        return self._resolved[target].exempt_probes if self.is_pod_target(target) else ()
+
+    def dry_run(self, target: str) -> str | None:
+        """Describe the side effects of a fault on a target, or return None if there are none."""
+        if self.is_pod_target(target) and (calls := self._resolved[target].calls):
+            return f"closes idle connections to {calls.host} first, and all new ones to its port at the end"
+        if not (self.is_pod_target(target) and self._resolved[target].has_tls_probes):
+            return None
+        return f"also hits the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they are over TLS"
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the step that removes the redirect rule, and remember the rule for `start_redirect`."""
+        netns = self._resolved[target].netns
+        name = ruleset.injection_name(self._fault_type, key, target)
+        step = {"do": "network.rules", "table": self._table, "name": name, "inode": netns.inode, "path": netns.path}
+        self._rules[key, target] = _RedirectRule(netns, step)
+        if self._resolved[target].calls:
+            step |= {
+                "do": "network.calls",
+                "port": self._resolved[target].port,
+                "folder": str(self._certificate_directory(target)),
+            }
+        return [step]
+
+    def _certificate_directory(self, target: str) -> Path:
+        return self._host.data_dir / "faults" / target
+
+    async def acquire_proxy(self, target: str) -> None:
+        """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
+        port = self._host.pod_ports.setdefault(target, self._resolved[target])
+        port.users += 1
+        try:
+            async with port.lock:
+                if port.listener is None:
+                    port.listener = await self._start_proxy(target, port)
+        except BaseException:
+            await self.release_proxy(target)
+            raise
+
+    async def _start_proxy(self, target: str, port: PodPort) -> socket.socket:
+        listeners: list[socket.socket] = []
+        try:
+            # The list lets us close the socket if this task is canceled.
+            await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
+            await self._host.proxy.add_proxy(
+                await run_blocking(self._proxy_spec, target, port, listeners[0]), listeners[0]
+            )
+        except BaseException:
+            for listener in listeners:
+                listener.close()
+            raise
+        return listeners[0]
+
+    def _proxy_spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
+        name = target.removeprefix(PROXY_TARGET_PREFIX)
+        address = format_address(*listener.getsockname()[:2])
+        if (calls := port.calls) is None:
+            return ProxySpec(name, address, f"localhost:{port.port}", through=True)
+        try:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROXY_SOCKET_MARK)
+            files = (
+                pod_certificates.copy_to_peer(calls.certificates, calls.host, self._certificate_directory(target))
+                if calls.certificates
+                else ("",) * 3
+            )
+        except OSError as error:
+            raise InjectionFailed(f"no proxy can intercept the calls of {name}: {error}") from None
+        scheme = HTTPS if calls.certificates else ""
+        upstream = f"{scheme}{calls.host}:{port.port}"
+        return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.netns.inode}:{port.port}")
+
+    async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
+        """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
+        port = self._host.pod_ports[target]
+        rule = self._rules[key, target]
+        assert port.listener is not None
+        parts = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
+        parts.add_live_set(
+            ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+        )
+        proxy_port = port.listener.getsockname()[1]
+        if port.calls:
+            outbound_redirect.add_rules(parts, port.port, proxy_port)
+        else:
+            statement = f'meta nfproto @{parts.qualified_name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
+            parts.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
+        existing = await outbound_redirect.existing_connections(port.netns, port.port) if port.calls else []
+        (problem,) = await run_blocking(install_rules, [(port.netns, parts.render())], self._host.inherited_fds)
+        if problem is not None:
+            raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
+        rule.expires_at = lease_end
+        port.redirecting_keys.add(key)
+        # Closing them may take longer than an injection is allowed to.
+        if port.calls and port.calls.closing_task is None:
+            port.calls.closing_task = asyncio.create_task(
+                outbound_redirect.close_existing(port.netns, port.port, port.calls, existing)
+            )
+
+    async def stop_redirect(self, key: str, target: str) -> None:
+        """Stop redirecting new connections. Raises `RevertFailed`."""
+        port = self._host.pod_ports[target]
+        rule = self._rules[key, target]
+        rule.expires_at = 0.0
+        port.redirecting_keys.discard(key)
+        await run_blocking(undo.expire_rules if port.calls else undo.delete_injection, rule.undo_step)
+
+    async def finish_redirect(self, key: str, target: str) -> dict[str, int]:
+        """Close the connections that depend on the NAT rules, delete those rules, and return the counters.
+
+        Call this after `stop_redirect`, once the fault no longer holds back any data. Raises `RevertFailed`.
+        """
+        port = self._host.pod_ports[target]
+        counters = self.effects(target)
+        if port.calls:
+            if not port.redirecting_keys and port.calls.closing_task is not None:
+                port.calls.closing_task.cancel()
+                port.calls.closing_task = None
+            still_redirected = (
+                other for other in self._host.pod_ports.values() if other.calls and other.redirecting_keys
+            )
+            if (port.netns.inode, port.port) not in {(other.netns.inode, other.port) for other in still_redirected}:
+                counters |= await outbound_redirect.close_redirected(port.netns, port.port)
+            await run_blocking(undo.delete_injection, self._rules[key, target].undo_step)
+        return counters
+
+    def effects(self, target: str) -> dict[str, int]:
+        """Return the counters for the outbound connections that a pod had opened before the fault."""
+        port = self._host.pod_ports.get(target)
+        return {name: count for name, count in port.calls.counters.items() if count} if port and port.calls else {}
+
+    async def release_proxy(self, target: str) -> None:
+        """Stop the target's proxy unless another fault uses it. Its connections continue. Raises `RaftchaosError`."""
+        port = self._host.pod_ports.get(target)
+        if port is None:
+            return
+        port.users -= 1
+        async with port.lock:
+            if port.users == 0 and port.listener is not None:
+                await self._host.proxy.remove_proxy(target.removeprefix(PROXY_TARGET_PREFIX))
+                port.listener.close()
+                port.listener = None
+            if port.users == 0 and port.calls:
+                await run_blocking(partial(shutil.rmtree, self._certificate_directory(target), ignore_errors=True))
+            if port.users == 0:  # Another fault may have acquired the proxy in the meantime.
+                self._host.pod_ports.pop(target, None)
+
+    async def renew(self, lease_end: float) -> None:
+        """Extend the rules that still exist to the new end of the lease.
+
+        Raises:
+            InjectionFailed: If a rule cannot be extended. The other rules are extended first.
+        """
+        problem = None
+        for rule in list(self._rules.values()):
+            remaining = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+            if rule.expires_at and remaining > 0 and ruleset.needs_renewal(rule.expires_at, lease_end):
+                renewal = partial(nftables.renew, self._table, [str(rule.undo_step["name"])], remaining)
+                try:
+                    with contextlib.suppress(NamespaceGoneError):  # A pod that has exited needs no rule.
+                        rule.ended_early = (
+                            bool(await run_blocking(network_netns.call_in, rule.netns, renewal)) and rule.expires_at > 0
+                        )
+                except CommandError as error:
+                    problem = str(error)
+                    continue
+                if rule.expires_at:
+                    rule.expires_at = lease_end
+        if problem is not None:
+            raise InjectionFailed(f"the lease of the rules cannot be extended: {problem}")
+
+    def ended_early(self) -> dict[tuple[str, str], str]:
+        """Return the injections whose rules have disappeared, each with the reason."""
+        return {injection_id: _RULES_LOST_REASON for injection_id, rule in self._rules.items() if rule.ended_early}
+
+    def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._rules.pop((key, target), None)
+
+
+def _proxy_target(pod: Pod, port: str) -> str:
+    """Return the target for a pod's port, shortened with a digest if it is too long for a proxy's name.
+
+    The digest prevents a user from naming a pod so that its faults land on the proxy of another pod.
+    """
+    name = f"{pod.name}.{pod.namespace}:{port}"
+    if len(name) > limits.MAX_PROXY_NAME_LENGTH:
+        digest = hashlib.sha256(name.encode()).hexdigest()[:16]
+        name = f"{digest}.{name[len(digest) + 1 - limits.MAX_PROXY_NAME_LENGTH :]}"
+    return PROXY_TARGET_PREFIX + name
+
+
+def _listen_in_pod(netns: NetNamespace) -> socket.socket:
+    """Return a transparent listening socket in a pod's network namespace.
+
+    Raises:
+        NotFound: If the namespace no longer exists.
+        InjectionFailed: If the socket cannot be created.
+    """
+    try:
+        return network_netns.call_in(netns, _create_transparent_listener)
+    except NamespaceGoneError as error:
+        raise NotFound(str(error)) from None
+    except (CommandError, OSError) as error:
+        raise InjectionFailed(f"no proxy can listen in the pod: {error}") from None
+
+
+def _create_transparent_listener() -> socket.socket:
+    family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setsockopt(socket.SOL_IP, _IP_TRANSPARENT, 1)
+        if family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_TRANSPARENT, 1)
+        sock.bind(("", 0))
+        sock.listen(limits.PROXY_BACKLOG)
+        sock.setblocking(False)
+    except OSError:
+        sock.close()
+        raise
+    return sock

@@ -1,0 +1,101 @@
+"""The `node_drain` fault, which cordons a Kubernetes node and evicts its pods.
+
+Its parameters are defined in `raftchaos.model.faults.node_drain`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import Final
+
+from raftchaos.errors import ApiServerFailed
+from raftchaos.faults.base import EndedInjections, Host
+from raftchaos.faults.kubernetes.node_cordon import Cordon
+from raftchaos.kubernetes import Json, Kubernetes, consent_annotation, in_cluster_url
+from raftchaos.model.faults.node_drain import FAULT, NodeDrainParameters
+from raftchaos.model.names import FORBIDDEN_NAMESPACE
+from raftchaos.threads import run_blocking
+
+_EVICTION_RETRY_SECONDS: Final = 5.0
+"""The delay before retrying an eviction that a disruption budget has blocked."""
+_EVICTION_API_VERSIONS: Final = ("policy/v1", "policy/v1beta1")
+"""The second version is for Kubernetes before 1.22."""
+_UNKNOWN_VERSION_STATUS: Final = 400
+"""The HTTP status for an API version that the server does not know."""
+
+
+class NodeDrain(Cordon[NodeDrainParameters]):
+    """Drains the node on which this peer runs. The target is `node:<name>`."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, NodeDrainParameters, host)
+        self._evicted: dict[tuple[str, str], set[str]] = {}
+        """The UIDs of the evicted pods, by the injection's key and target."""
+        self._next_eviction_at = 0.0
+
+    async def inject(self, key: str, target: str, parameters: NodeDrainParameters, seed: int, lease_end: float) -> None:
+        """Cordon the node. The evictions follow in `ended_early`, which the executor calls periodically."""
+        await super().inject(key, target, parameters, seed, lease_end)
+        self._evicted[key, target] = set()
+        self._next_eviction_at = 0.0
+
+    async def ended_early(self) -> EndedInjections:
+        """Evict the remaining pods if an attempt is due. A drain never ends early."""
+        if self._evicted and time.monotonic() >= self._next_eviction_at:
+            self._next_eviction_at = time.monotonic() + _EVICTION_RETRY_SECONDS
+            for injection_id in list(self._evicted):
+                await run_blocking(self._evict_all, injection_id)
+        return await super().ended_early()
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Uncordon the node. The evicted pods do not return, but new ones may be scheduled."""
+        evicted_count = len(self._evicted.pop((key, target), ()))
+        return {**await super().revert(key, target), "evicted": evicted_count, "touched": evicted_count}
+
+    def _evict_all(self, injection_id: tuple[str, str]) -> None:
+        """Request the eviction of every evictable pod on the node, stopping if the injection is reverted.
+
+        The evictions are recorded in this thread, because the calling task may be canceled.
+        """
+        server = Kubernetes(in_cluster_url())
+        with contextlib.suppress(ApiServerFailed):
+            pods = server.get(f"/api/v1/pods?fieldSelector=spec.nodeName%3D{self._host.kubernetes_node}")["items"]
+            for pod in filter(_is_evictable, pods):
+                evicted = self._evicted.get(injection_id)
+                if evicted is None:
+                    return
+                if _evict(server, pod):
+                    evicted.add(pod["metadata"]["uid"])
+
+
+def _is_evictable(pod: Json) -> bool:
+    """Return whether a pod may be evicted. Its consent is checked again, since it may be new on the node."""
+    metadata = pod["metadata"]
+    is_bound_to_node = any(owner["kind"] in ("DaemonSet", "Node") for owner in metadata.get("ownerReferences", []))
+    is_exempt = (
+        is_bound_to_node
+        or metadata["namespace"] == FORBIDDEN_NAMESPACE
+        or consent_annotation(pod, "enabled") != "enabled"
+    )
+    return not (is_exempt or "deletionTimestamp" in metadata)
+
+
+def _evict(server: Kubernetes, pod: Json) -> bool:
+    """Request a pod's eviction, and return whether it was accepted. A disruption budget may block it."""
+    metadata = {name: pod["metadata"][name] for name in ("name", "namespace")}
+    path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}/eviction"
+    for version in _EVICTION_API_VERSIONS:
+        try:
+            server.request("POST", path, {"apiVersion": version, "kind": "Eviction", "metadata": metadata})
+        except ApiServerFailed as error:
+            if error.status != _UNKNOWN_VERSION_STATUS:
+                return False
+        else:
+            return True
+    return False
+
+
+def make(host: Host) -> NodeDrain:
+    """Create the fault."""
+    return NodeDrain(host)

@@ -1,0 +1,141 @@
+"""Redirects the connections that a pod opens to a remote host to a proxy inside the pod.
+
+The redirect uses NAT, which has two consequences. Connections that predate the rules never reach the proxy, and
+redirected connections break when the rules are deleted. Both kinds are therefore closed, if possible while they are
+idle, so that the client's connection pool simply opens a new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from raftchaos.errors import InjectionFailed
+from raftchaos.faults.network import netns as network_netns
+from raftchaos.faults.network import sock_diag
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
+from raftchaos.faults.network.ruleset import Network
+from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK, TcpSocket
+from raftchaos.model.resolved import Pod
+from raftchaos.threads import run_blocking
+
+KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
+"""The directory in which a node's peer finds the volumes of the pods."""
+_CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
+_PRIORITY_BEFORE_MESH = -150
+_PRIORITY_AFTER_MESH = -50
+"""The chain priorities on either side of a service mesh's NAT rules.
+
+The sidecar receives a call first, so that its policies apply. The proxy's own connections must bypass the sidecar.
+"""
+_DRAIN_TIMEOUT_SECONDS: Final = 1.0
+"""How long to wait for busy connections to become idle."""
+_EAGER_CLOSE_SECONDS: Final = 0.25
+"""The final part of that wait, in which a connection is closed at any moment after a response.
+
+Before it, a longer silence is required, so that a short pause in a stream does not count as idleness.
+"""
+_POLL_SECONDS: Final = 0.02
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class OutboundCalls:
+    """The state of the redirect for one pod's calls to one host."""
+
+    host: str
+    addresses: Collection[Network]
+    """The addresses of the host, as the peer resolves them."""
+    certificates: dict[str, bytes] = field(repr=False)
+    """The keys and certificates that the pod trusts for the host. Without any, TLS is passed through."""
+    closing_task: asyncio.Task[None] | None = None
+    """The task that closes the connections which predate the redirect."""
+    counters: dict[str, int] = field(default_factory=dict)
+    """The numbers of those connections that were closed, and that escaped the fault."""
+
+
+def certificate_volume(pod: Pod) -> Path:
+    """Return the directory in which the pod's init container, if it has one, stores its certificates."""
+    return KUBELET_PODS_DIRECTORY / pod.uid / _CERTIFICATE_VOLUME
+
+
+def add_rules(parts: NftScriptBuilder, port: int, proxy_port: int) -> None:
+    """Add rules that redirect new connections for `port` of any remote host to the local `proxy_port`."""
+    bypass_mesh = [f"meta mark {PROXY_SOCKET_MARK} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
+    parts.add_chain("pass", bypass_mesh, base_chain_spec("nat", "output", _PRIORITY_BEFORE_MESH))
+    # Match only SYN packets. If connection tracking was off until now, the kernel considers existing connections new.
+    new_connection = f'oifname != "lo" tcp dport {port} tcp flags & (syn | ack) == syn'
+    redirect = f"meta nfproto @{parts.qualified_name('live')} {new_connection} redirect to :{proxy_port}"
+    parts.add_chain("turn", [redirect], base_chain_spec("nat", "output", _PRIORITY_AFTER_MESH))
+
+
+async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket]:
+    """Return a pod's established connections to a port of remote hosts. Raises `InjectionFailed`."""
+    try:
+        return await run_blocking(network_netns.call_in, netns, partial(_outbound_connections, port))
+    except (CommandError, NamespaceGoneError) as error:
+        raise InjectionFailed(f"it is unknown which connections of {netns.pod} would escape: {error}") from None
+
+
+def _outbound_connections(port: int) -> list[TcpSocket]:
+    remote = (connection for connection in sock_diag.list_established() if connection.remote[0] != connection.local[0])
+    return [connection for connection in remote if connection.remote[1] == port and not connection.is_proxy_socket]
+
+
+async def close_existing(netns: NetNamespace, port: int, calls: OutboundCalls, existing: Collection[TcpSocket]) -> None:
+    """Close the existing connections to the host's known addresses.
+
+    The others are counted as `escaped`, because the host name for which they were opened is unknown.
+    """
+    to_host = [
+        connection for connection in existing if any(connection.remote[0] in network for network in calls.addresses)
+    ]
+    calls.counters["escaped"] = len(existing) - len(to_host)
+    still_open = await _close_when_idle(netns, to_host, port)
+    calls.counters = {
+        "escaped": calls.counters["escaped"] + len(still_open),
+        "closed_before": len(to_host) - len(still_open),
+    }
+
+
+async def close_redirected(netns: NetNamespace, port: int) -> dict[str, int]:
+    """Close all redirected connections to a port. Those that never become idle are counted as `cut_at_end`."""
+    with contextlib.suppress(CommandError, NamespaceGoneError):  # Deleting the rules afterward matters more.
+        redirected = await run_blocking(network_netns.call_in, netns, partial(sock_diag.list_proxied, port))
+        busy = await _close_when_idle(netns, redirected, port)
+        if cut_count := await run_blocking(network_netns.call_in, netns, partial(sock_diag.close, busy)):
+            return {"cut_at_end": cut_count}
+    return {}
+
+
+async def _close_when_idle(netns: NetNamespace, pending: Collection[TcpSocket], port: int) -> Collection[TcpSocket]:
+    """Close each connection once it is idle, and return those that are still open at the timeout."""
+    deadline = time.monotonic() + _DRAIN_TIMEOUT_SECONDS
+    handles = {connection.handle for connection in pending}
+
+    def close_idle(min_idle_seconds: float) -> list[TcpSocket]:
+        sock_diag.close(
+            connection
+            for connection in _outbound_connections(port)
+            if connection.handle in handles and connection.idle_seconds >= min_idle_seconds
+        )
+        return [connection for connection in _outbound_connections(port) if connection.handle in handles]
+
+    try:
+        while pending and (remaining := deadline - time.monotonic()) > 0:
+            if pending := await run_blocking(
+                network_netns.call_in, netns, partial(close_idle, max(0.0, remaining - _EAGER_CLOSE_SECONDS))
+            ):
+                await asyncio.sleep(_POLL_SECONDS)
+    except (CommandError, NamespaceGoneError) as error:
+        log.debug("the connections of %s cannot be closed: %s", netns.pod, error)
+    return pending

@@ -1,0 +1,167 @@
+"""The base class of faults that patch fields of a Kubernetes resource and later restore them."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
+
+from raftchaos.errors import ApiServerFailed, InjectionFailed, NotFound
+from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes import remote_journal
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.stress import process_tree
+from raftchaos.hints import InspectWith
+from raftchaos.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
+from raftchaos.model.faults import FaultType
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.resolved import Pod
+from raftchaos.threads import run_blocking
+
+P = TypeVar("P", bound=Parameters)
+ValuesByPointer = Mapping[str, Any]
+"""The values of a resource's fields by JSON pointer. None stands for an absent field."""
+
+NOT_ON_KUBERNETES_NODE: Final = "this peer does not run on a Kubernetes node (apply deploy/kubernetes/nodes)"
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceChange:
+    """A reversible change to the fields of one resource."""
+
+    path: str
+    """The resource's path in the API."""
+    name: str
+    uid: str
+    before: ValuesByPointer
+    after: ValuesByPointer
+
+    def patch(self, old: ValuesByPointer, new: ValuesByPointer) -> list[Json]:
+        """Return a JSON Patch (RFC 6902) that sets `new`, provided that the UID and the `old` values match."""
+        tests = {"/metadata/uid": self.uid, **old}
+        return [
+            *({"op": "test", "path": pointer, "value": value} for pointer, value in tests.items()),
+            *(
+                {"op": "remove", "path": pointer} if value is None else {"op": "add", "path": pointer, "value": value}
+                for pointer, value in new.items()
+            ),
+        ]
+
+
+class PatchFault(CatalogueFault[P], Generic[P]):
+    """A fault that patches resources. Subclasses implement `plan_changes`."""
+
+    ends_targets = True
+
+    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalogue, parameters, host)
+        self._resolved: TargetCache[ResourceChange] = TargetCache()
+        self._injections: dict[tuple[str, str], tuple[ResourceChange, UndoStep]] = {}
+
+    @abstractmethod
+    def plan_changes(
+        self, server: Kubernetes, parameters: P, node: NodeContext
+    ) -> Iterator[tuple[str, ResourceChange]]:
+        """Yield each target with the change to apply to it. Raises `Refused` or `ApiServerFailed`."""
+
+    def unsupported_reason(self) -> str | None:
+        """Require a peer on a Kubernetes node, since only its service account may patch resources."""
+        return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
+
+    def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
+        """Plan the changes from the current state of the resources, and return their targets."""
+        self._node_name = node.name
+        changes = dict(self.plan_changes(Kubernetes(in_cluster_url()), parameters, node))
+        for target, change in changes.items():
+            self._resolved[target] = change
+        return tuple(sorted(changes))
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the step that restores the resource and then deletes its record from the remote journal."""
+        change = self._resolved[target]
+        step = {
+            "do": "kubernetes.revert",
+            "server": in_cluster_url(),
+            "path": change.path,
+            "name": change.name,
+            "patch": change.patch(change.after, change.before),
+            "note": f"undo-{process_tree.make_token(self._host.owner, key, target)}",
+        }
+        self._injections[key, target] = change, step
+        return [step]
+
+    async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
+        """Write the remote undo record and apply the patch, which fails if the fields have changed since `resolve`."""
+        change, step = self._injections[key, target]
+        patch = change.patch(change.before, change.after)
+        try:
+            await run_blocking(remote_journal.store_undo_step, step, self._node_name)
+            await run_blocking(Kubernetes(in_cluster_url()).request, "PATCH", change.path, patch, JSON_PATCH)
+        except ApiServerFailed as error:
+            raise InjectionFailed(f"{target} cannot be changed: {error}") from None
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Execute the undo step in the same way as the reaper."""
+        if (key, target) not in self._injections:
+            return {"touched": 0}
+        return {"touched": 0, **await run_blocking(remote_journal.revert, self._injections[key, target][1])}
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        """Return the injections whose resources still have the patched values."""
+        return [
+            injection_id
+            for injection_id, (change, _) in list(self._injections.items())
+            if await run_blocking(_is_applied, change)
+        ]
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._injections.pop((key, target), None)
+
+
+def _is_applied(change: ResourceChange) -> bool:
+    """Return whether the resource currently has the change's new values. Raises `ApiServerFailed`."""
+    try:
+        resource = Kubernetes(in_cluster_url()).get(change.path)
+    except ApiServerFailed as error:
+        if error.status != HTTP_NOT_FOUND:
+            raise
+        return False
+    return all(
+        _resolve_pointer(resource, pointer) == value
+        for pointer, value in {"/metadata/uid": change.uid, **change.after}.items()
+    )
+
+
+def _resolve_pointer(value: Any, pointer: str) -> Any:
+    """Return the value at a JSON pointer, or None if there is none."""
+    for segment in pointer.split("/")[1:]:
+        value = value[int(segment)] if isinstance(value, list) else value.get(segment)
+        if value is None:
+            return None
+    return value
+
+
+def fetch_pod(server: Kubernetes, pod: Pod) -> Json:
+    """Fetch the current resource of a pod.
+
+    Raises:
+        NotFound: If the pod was deleted or replaced by one of the same name.
+        ApiServerFailed: If the request fails.
+    """
+    try:
+        resource = server.get(pod_api_path(pod))
+    except ApiServerFailed as error:
+        if error.status != HTTP_NOT_FOUND:
+            raise
+        resource = {"metadata": {"uid": ""}}
+    if resource["metadata"]["uid"] != pod.uid:
+        raise NotFound(f"the pod {pod} is gone", hint=InspectWith("kubectl get pods", "its replacement"))
+    return resource
+
+
+def pod_api_path(pod: Pod) -> str:
+    """Return a pod's path in the API."""
+    return f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}"

@@ -1,0 +1,41 @@
+"""The `pod_failure` fault, which stops pods by giving their containers an invalid image.
+
+Its parameters are defined in `raftchaos.model.faults.pod_failure`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raftchaos.errors import Refused
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod, pod_api_path
+from raftchaos.faults.kubernetes.remote_journal import INVALID_IMAGE
+from raftchaos.kubernetes import Kubernetes
+from raftchaos.model.faults.pod_failure import FAULT, PodFailureParameters
+
+
+class PodFailure(PatchFault[PodFailureParameters]):
+    """Keeps pods from running. A target is `pod:<namespace>/<name>`."""
+
+    def plan_changes(
+        self, server: Kubernetes, parameters: PodFailureParameters, node: NodeContext
+    ) -> Iterator[tuple[str, ResourceChange]]:
+        """Yield a change for each pod that replaces the images of all its containers."""
+        for pod in node.pods:
+            spec = fetch_pod(server, pod)["spec"]
+            if spec.get("restartPolicy", "Always") != "Always":
+                raise Refused(f"the pod {pod} would not start again: its restartPolicy is {spec['restartPolicy']}")
+            images = {
+                f"/spec/containers/{index}/image": container["image"]
+                for index, container in enumerate(spec["containers"])
+            }
+            yield (
+                f"pod:{pod}",
+                ResourceChange(pod_api_path(pod), pod.name, pod.uid, images, dict.fromkeys(images, INVALID_IMAGE)),
+            )
+
+
+def make(host: Host) -> PodFailure:
+    """Create the fault."""
+    return PodFailure(FAULT, PodFailureParameters, host)

@@ -1,0 +1,160 @@
+"""The `pod_kill` fault, which deletes pods.
+
+Its parameters are defined in `raftchaos.model.faults.pod_kill`. Pods that have the same controller, such as a
+ReplicaSet, are called siblings here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from raftchaos.errors import ApiServerFailed, InjectionFailed
+from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, consent_annotation, controller_of, in_cluster_url
+from raftchaos.model.faults.pod_kill import FAULT, PodKillParameters
+from raftchaos.model.resolved import Pod
+from raftchaos.threads import run_blocking
+
+
+class _ResolvedPod(NamedTuple):
+    """A target pod as it was when it was resolved."""
+
+    pod: Pod
+    metadata: Json
+    ready_count: int
+    """The number of ready pods among the pod and its siblings."""
+
+
+class PodKill(CatalogueFault[PodKillParameters]):
+    """A one-shot fault on targets `pod:<namespace>/<name>`. Each repetition deletes a random sibling."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, PodKillParameters, host)
+        self._resolved: TargetCache[_ResolvedPod] = TargetCache()
+        self._kills: dict[tuple[str, str], tuple[int, int]] = {}
+        """The number of repetitions, and of pods that the last one deleted, by key and target."""
+
+    def unsupported_reason(self) -> str | None:
+        """Require a peer on a Kubernetes node, since only its service account may delete pods."""
+        return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
+
+    def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the pods as targets. Raises `NotFound` if one no longer exists."""
+        server = Kubernetes(in_cluster_url())
+        ready_pods = _list_ready_pods(server, node.pods)
+        for pod in node.pods:
+            metadata = fetch_pod(server, pod)["metadata"]
+            self._resolved[f"pod:{pod}"] = _ResolvedPod(
+                pod, metadata, sum(_is_same_or_sibling(ready_pod, metadata) for ready_pod in ready_pods)
+            )
+        return tuple(sorted(f"pod:{pod}" for pod in node.pods))
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return no steps, because a deletion cannot be reverted."""
+        return []
+
+    async def inject(self, key: str, target: str, parameters: PodKillParameters, seed: int, lease_end: float) -> None:
+        """Delete the pod, or a sibling if the pod is already gone."""
+        repetitions, _ = self._kills.get((key, target), (0, 0))
+        self._kills[key, target] = repetitions + 1, 0
+        pod, metadata, _ = self._resolved[target]
+        grace_seconds = parameters.grace_seconds
+        try:
+            deleted = await run_blocking(_delete_pod, pod, metadata, grace_seconds, f"{seed}/{repetitions}")
+        except ApiServerFailed as error:
+            raise InjectionFailed(f"{target} cannot be deleted: {error}") from None
+        self._kills[key, target] = repetitions + 1, deleted
+
+    async def has_targets_down(self, key: str) -> bool:
+        """Return whether fewer siblings are ready than before. A pod without a controller never recovers."""
+        return await asyncio.to_thread(
+            _any_below_ready_count, [self._resolved[target] for kill_key, target in self._kills if kill_key == key]
+        )
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Return the number of pods that the last repetition deleted. There is nothing to revert."""
+        _, count = self._kills.get((key, target), (0, 0))
+        return {"deleted": count, "touched": count}
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return the same counters as `revert`."""
+        return await self.revert(key, target)
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._kills.pop((key, target), None)
+
+
+def _delete_pod(pod: Pod, metadata: Json, grace_seconds: int | None, seed: str) -> int:
+    """Delete the pod, or a random sibling if it is gone, and return 1 or 0. Raises `ApiServerFailed`."""
+    server = Kubernetes(in_cluster_url())
+    pods_path = f"/api/v1/namespaces/{pod.namespace}/pods"
+    namespace_consent = consent_annotation(server.get(f"/api/v1/namespaces/{pod.namespace}"))
+    candidates = [
+        listed["metadata"]
+        for listed in server.get(pods_path)["items"]
+        if _is_candidate(listed, metadata, namespace_consent)
+    ]
+    original = [candidate for candidate in candidates if candidate["uid"] == pod.uid]
+    if not candidates:
+        return 0  # The pod is being replaced, and the next repetition will find its successor.
+    victim = original[0] if original else random.Random(seed).choice(candidates)
+    options: Json = {"preconditions": {"uid": victim["uid"]}}
+    if grace_seconds is not None:
+        options["gracePeriodSeconds"] = grace_seconds
+    try:
+        server.request("DELETE", f"{pods_path}/{victim['name']}", options)
+    except ApiServerFailed as error:
+        if error.status != HTTP_NOT_FOUND:
+            raise
+        return 0
+    return 1
+
+
+def _is_candidate(pod: Json, metadata: Json, namespace_consent: str) -> bool:
+    """Return whether a pod is the target or a sibling, is not terminating, and consents to faults."""
+    return (
+        "deletionTimestamp" not in pod["metadata"]
+        and consent_annotation(pod, namespace_consent) == "enabled"
+        and _is_same_or_sibling(pod, metadata)
+    )
+
+
+def _is_same_or_sibling(pod: Json, metadata: Json) -> bool:
+    pod_metadata = pod["metadata"]
+    controller = controller_of(metadata)
+    is_sibling = controller[0] != "" and (pod_metadata["namespace"], controller_of(pod_metadata)) == (
+        metadata["namespace"],
+        controller,
+    )
+    return pod_metadata["uid"] == metadata["uid"] or is_sibling
+
+
+def _list_ready_pods(server: Kubernetes, pods: Iterable[Pod]) -> list[Json]:
+    """Return all ready pods in the namespaces of the given pods. Raises `ApiServerFailed`."""
+    paths = sorted({f"/api/v1/namespaces/{pod.namespace}/pods" for pod in pods})
+    return [pod for path in paths for pod in server.get(path)["items"] if _is_ready(pod)]
+
+
+def _is_ready(pod: Json) -> bool:
+    conditions = pod.get("status", {}).get("conditions", ())
+    return any(condition.get("type") == "Ready" and condition.get("status") == "True" for condition in conditions)
+
+
+def _any_below_ready_count(killed: Sequence[_ResolvedPod]) -> bool:
+    ready_pods = _list_ready_pods(Kubernetes(in_cluster_url()), [target.pod for target in killed])
+    serving = [pod for pod in ready_pods if "deletionTimestamp" not in pod["metadata"]]
+    return any(
+        sum(_is_same_or_sibling(pod, target.metadata) for pod in serving) < target.ready_count for target in killed
+    )
+
+
+def make(host: Host) -> PodKill:
+    """Create the fault."""
+    return PodKill(host)

@@ -1,0 +1,105 @@
+"""Measures how long pods are not ready, and how often their containers restart, while they have faults.
+
+The data comes from polling the Kubernetes API. This is best effort: no fault waits for it, and a failed request is
+skipped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftchaos.clock import Clock
+from raftchaos.errors import ApiServerFailed, RaftchaosError
+from raftchaos.faults.runtime.injection import Injection
+from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, in_cluster_url
+from raftchaos.model.resolved import Pod
+from raftchaos.model.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
+from raftchaos.threads import DedicatedThread
+
+_POLL_SECONDS: Final = 1.0
+
+log = logging.getLogger(__name__)
+
+PodHealth = tuple[bool, int]
+"""Whether a pod is ready, and the total restart count of its containers."""
+
+
+@dataclass(slots=True)
+class _PodHistory:
+    """The observations of one pod during one run."""
+
+    pod: Pod
+    polled_at: float
+    """The time of the last poll."""
+    last_restart_count: int | None = None
+    """The restart count at the last poll, or None before the first."""
+    not_ready_seconds: float = 0.0
+    """The total time for which the pod was not ready, up to the last poll."""
+    restarts: int = 0
+
+    def update(self, health: PodHealth, now: float) -> None:
+        """Record the result of a poll."""
+        ready, restarts = health
+        if not ready:
+            self.not_ready_seconds += now - self.polled_at
+        if self.last_restart_count is not None:
+            self.restarts += max(0, restarts - self.last_restart_count)
+        self.polled_at = now
+        self.last_restart_count = restarts
+
+
+@dataclass(slots=True)
+class PodWatcher:
+    """Watches the pods of all runs on this node."""
+
+    clock: Clock
+    _runs: dict[str, list[_PodHistory]] = field(default_factory=dict)
+
+    def begin(self, run: str, injections: Sequence[Injection], pods: Sequence[Pod]) -> None:
+        """Start watching the pods of a run, unless its faults terminate them on purpose."""
+        if pods and not any(
+            injection.fault.kind == "oneShot" or injection.fault.ends_targets for injection in injections
+        ):
+            self._runs[run] = [_PodHistory(pod, self.clock.boot()) for pod in pods]
+
+    def end(self, run: str) -> dict[str, int]:
+        """Stop watching the pods of a run, and return the effect counters that are not zero."""
+        histories = self._runs.pop(run, ())
+        counts = {
+            NOT_READY_MS_COUNTER: round(1000 * sum(history.not_ready_seconds for history in histories)),
+            RESTARTS_COUNTER: sum(history.restarts for history in histories),
+        }
+        return {name: count for name, count in counts.items() if count}
+
+    async def watch(self, has_injections: asyncio.Event) -> None:
+        """Poll the pods while `has_injections` is set, until canceled."""
+        thread = DedicatedThread("the pod status check")
+        while await has_injections.wait():
+            await asyncio.sleep(_POLL_SECONDS)
+            for history in [watched for histories in self._runs.values() for watched in histories]:
+                try:
+                    health = await thread.run(fetch_pod_health, history.pod)
+                except (RaftchaosError, OSError) as error:
+                    log.debug("cannot read the status of the pod %s: %s", history.pod, error)
+                else:
+                    history.update(health, self.clock.boot())
+
+
+def fetch_pod_health(pod: Pod) -> PodHealth:
+    """Fetch the health of a pod. A deleted pod is not ready. Raises `ApiServerFailed`."""
+    try:
+        resource = Kubernetes(in_cluster_url()).get(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
+    except ApiServerFailed as error:
+        if error.status != HTTP_NOT_FOUND:
+            raise
+        return False, 0
+    status: Mapping[str, list[dict[str, object]]] = resource["status"]
+    ready = any(
+        (condition["type"], condition["status"]) == ("Ready", "True") for condition in status.get("conditions", [])
+    )
+    restarts = sum(int(str(container["restartCount"])) for container in status.get("containerStatuses", []))
+    return ready and resource["metadata"]["uid"] == pod.uid, restarts

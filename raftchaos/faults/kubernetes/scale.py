@@ -1,0 +1,52 @@
+"""The `scale` fault, which changes the replica count of a workload.
+
+Its parameters are defined in `raftchaos.model.faults.scale`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from raftchaos.errors import Refused
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod
+from raftchaos.kubernetes import Kubernetes, controller_of
+from raftchaos.model.faults.scale import FAULT, ScaleParameters
+
+_RESOURCE_BY_KIND: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "ReplicaSet": "replicasets"}
+
+
+class ScaleFault(PatchFault[ScaleParameters]):
+    """Scales the controllers of pods. A target is `<kind>:<namespace>/<name>`, such as `deployment:shop/cart`."""
+
+    def plan_changes(
+        self, server: Kubernetes, parameters: ScaleParameters, node: NodeContext
+    ) -> Iterator[tuple[str, ResourceChange]]:
+        """Yield a change of the replica count for the top-level controller of each pod."""
+        for pod in node.pods:
+            kind, name = controller_of(fetch_pod(server, pod)["metadata"])
+            if kind == "ReplicaSet":
+                replica_set = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
+                kind, name = controller_of(replica_set) if controller_of(replica_set)[0] else (kind, name)
+            if kind not in _RESOURCE_BY_KIND:
+                raise Refused(f"the pod {pod} was made by {kind or 'hand'}, which cannot be scaled")
+            path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_RESOURCE_BY_KIND[kind]}/{name}/scale"
+            scale = server.get(path)
+            replicas = scale["spec"].get("replicas", 0)
+            if replicas == parameters.replicas:
+                raise Refused(
+                    f"the {kind} {pod.namespace}/{name} has {replicas} replicas already", hint="choose another count"
+                )
+            # Kubernetes omits the field when the count is zero.
+            before = {"/spec/replicas": replicas or None}
+            after = {"/spec/replicas": parameters.replicas or None}
+            yield (
+                f"{kind.lower()}:{pod.namespace}/{name}",
+                ResourceChange(path, name, scale["metadata"]["uid"], before, after),
+            )
+
+
+def make(host: Host) -> ScaleFault:
+    """Create the fault."""
+    return ScaleFault(FAULT, ScaleParameters, host)

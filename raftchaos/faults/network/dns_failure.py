@@ -1,0 +1,60 @@
+"""The `dns_failure` fault, which makes DNS lookups time out or fail.
+
+Its parameters are defined in `raftchaos.model.faults.dns_failure`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from raftchaos.faults.base import Host
+from raftchaos.faults.network import self_isolation_check
+from raftchaos.faults.network.nft_fault import NftFault
+from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, drop_action, reject_action
+from raftchaos.model.faults.dns_failure import FAULT, DnsFailureParameters
+
+DNS_PORTS: Final = ((53, 53), (853, 853))
+"""DNS (RFC 1035) and DNS over TLS (RFC 7858)."""
+_HOSTS_FILE: Final = Path("/etc/hosts")
+
+
+class DnsFailure(NftFault[DnsFailureParameters]):
+    """A fault that blocks DNS traffic. Its target is `network:<namespace, interface, servers>`."""
+
+    def packet_match(self, parameters: DnsFailureParameters, interface: str) -> PacketMatch:
+        """Match incoming responses to cause a timeout, or outgoing queries to refuse them.
+
+        A timeout drops responses because the sender would notice a dropped query, and would give up sooner than it does
+        when a response is lost in the network.
+        """
+        is_timeout = parameters.mode == "timeout"
+        return PacketMatch(interface, ports=DNS_PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)
+
+    def packet_action(self, parameters: DnsFailureParameters) -> PacketAction:
+        """Drop the packets, or reject them as a closed port would."""
+        return (
+            drop_action(parameters.percent)
+            if parameters.mode == "timeout"
+            else reject_action("closed", parameters.percent)
+        )
+
+    def check_self_isolation(
+        self,
+        parameters: DnsFailureParameters,
+        packet_match: PacketMatch,
+        is_own_namespace: bool,
+        cluster: Sequence[tuple[self_isolation_check.Address, int]],
+    ) -> None:
+        """Also refuse the fault if this peer needs DNS to reach other peers."""
+        super().check_self_isolation(parameters, packet_match, is_own_namespace, cluster)
+        _, named_endpoints = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
+        static_names = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []
+        if is_own_namespace:
+            self_isolation_check.check_peer_names({name for name, _ in named_endpoints} - set(static_names))
+
+
+def make(host: Host) -> DnsFailure:
+    """Create the fault."""
+    return DnsFailure(FAULT, DnsFailureParameters, host)

@@ -1,0 +1,129 @@
+"""Resolve the host names of a fault, before it is injected and periodically while it is active."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from raftchaos import limits
+from raftchaos.errors import NotFound, RaftchaosError
+from raftchaos.faults.network.ruleset import Network
+from raftchaos.model.parameters.network import parse_network
+
+_MAX_ADDRESSES: Final = 1_000  # The limit on the addresses that one injection accumulates.
+_REFRESH_INTERVAL_SECONDS: Final = 5.0
+
+log = logging.getLogger(__name__)
+_RESOLVER_POOL: Final = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "names")
+
+
+def split_hosts(hosts: Iterable[str]) -> tuple[list[Network], list[str]]:
+    """Split hosts into IP networks (including single addresses) and host names."""
+    networks: list[Network] = []
+    names: list[str] = []
+    for host in hosts:
+        network = parse_network(host)
+        if network is None:
+            names.append(host)
+        else:
+            networks.append(network)
+    return networks, names
+
+
+async def resolve_name(name: str) -> list[Network]:
+    """Return all current addresses of a host name. Raises `NotFound` if it has none or the lookup times out."""
+    loop = asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout(limits.HOST_LOOKUP_TIMEOUT):
+            address_infos = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    except (OSError, TimeoutError) as error:
+        raise _resolution_error(name, error) from None
+    return _to_networks(address_infos)
+
+
+def resolve_names_blocking(names: Iterable[str]) -> list[Network]:
+    """Return the addresses of all names, blocking the calling thread. Raises `NotFound`.
+
+    The lookups run in a thread pool so that they can time out. The system's resolver may take half a minute to give up.
+    """
+    lookups = [(name, _RESOLVER_POOL.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM)) for name in names]
+    networks: list[Network] = []
+    try:
+        for name, lookup in lookups:
+            try:
+                networks += _to_networks(lookup.result(limits.HOST_LOOKUP_TIMEOUT))
+            except (OSError, TimeoutError) as error:
+                raise _resolution_error(name, error) from None
+    finally:  # Lookups that are still queued would only delay other callers.
+        for _, lookup in lookups:
+            lookup.cancel()
+    return networks
+
+
+def _to_networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:
+    return [ipaddress.ip_network(str(entry[4][0]).partition("%")[0]) for entry in address_infos]
+
+
+def _resolution_error(name: str, error: Exception) -> NotFound:
+    return NotFound(
+        f"the host name {name} cannot be looked up: {str(error) or 'no response in time'}",
+        hint="write its address, or make sure that this node can resolve it",
+    )
+
+
+async def resolve_names(names: Sequence[str]) -> list[Network]:
+    """Return the distinct addresses of all names. Raises `NotFound` if a name has none."""
+    results = await asyncio.gather(*(resolve_name(name) for name in names))
+    return list(dict.fromkeys(address for addresses in results for address in addresses))
+
+
+async def resolve_endpoints(
+    endpoints: Sequence[tuple[str, int]],
+) -> list[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]]:
+    """Resolve (name, port) pairs to (address, port) pairs, skipping names that cannot be resolved."""
+    results = await asyncio.gather(*(resolve_name(name) for name, _ in endpoints), return_exceptions=True)
+    return [
+        (network[0], port)
+        for (_, port), networks in zip(endpoints, results, strict=True)
+        if isinstance(networks, list)
+        for network in networks
+    ]
+
+
+class HostWatcher:
+    """A background task that periodically resolves an injection's host names and reports new addresses.
+
+    Old addresses are kept, because name servers rotate their answers and connections to old addresses stay open.
+    """
+
+    def __init__(
+        self, names: Sequence[str], addresses: Iterable[Network], on_change: Callable[[list[Network]], Awaitable[None]]
+    ) -> None:
+        self._names = names
+        self._addresses = dict.fromkeys(addresses)
+        self._on_change = on_change
+        self._task = asyncio.create_task(self._watch())
+
+    async def stop(self) -> None:
+        """Stop the task. No lookup starts after this method returns."""
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(_REFRESH_INTERVAL_SECONDS)
+            answers = await asyncio.gather(*map(resolve_name, self._names), return_exceptions=True)
+            resolved = [address for answer in answers if isinstance(answer, list) for address in answer]
+            new_addresses = [address for address in dict.fromkeys(resolved) if address not in self._addresses]
+            if not new_addresses or len(self._addresses) + len(new_addresses) > _MAX_ADDRESSES:
+                continue
+            try:
+                await self._on_change([*self._addresses, *new_addresses])
+                self._addresses.update(dict.fromkeys(new_addresses))
+            except RaftchaosError as error:  # The fault keeps its addresses, and the next round retries.
+                log.warning("could not apply the new addresses of %s: %s", ", ".join(self._names), error)

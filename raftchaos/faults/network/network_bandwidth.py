@@ -1,0 +1,66 @@
+"""The `network_bandwidth` fault, which limits the bandwidth of an interface.
+
+Its parameters are defined in `raftchaos.model.faults.network_bandwidth`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.faults.base import Host
+from raftchaos.faults.network import tc
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.nft_fault import TargetLocation
+from raftchaos.faults.network.ruleset import PacketAction, classifying_statements, policing_statements
+from raftchaos.faults.network.tc_fault import TcFault
+from raftchaos.model.faults.network_bandwidth import FAULT, NetworkBandwidthParameters
+from raftchaos.threads import run_blocking
+
+_INCOMING_BURST_BYTES: Final = 65_536
+"""The kernel coalesces incoming segments and drops them as one packet, so the burst must hold such a packet."""
+
+
+class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
+    """A fault that queues outgoing packets and drops incoming packets above a rate."""
+
+    qdisc_part = tc.LIMIT
+
+    def direction(self, parameters: NetworkBandwidthParameters) -> str:
+        """Return the configured direction."""
+        return parameters.direction
+
+    def packet_action(self, parameters: NetworkBandwidthParameters) -> PacketAction:
+        """Limit both directions to the same rate."""
+        return PacketAction(
+            policing_statements(_bytes_per_second(parameters), _INCOMING_BURST_BYTES),
+            classifying_statements(tc.class_transitions(self._handle, self.qdisc_part)),
+        )
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Revert the limit. Packets count as touched only if the limit delayed or dropped at least one."""
+        injection = self._injections.get((key, target))
+        if injection is not None and injection.uses_qdisc and injection.may_be_active:
+            injection.effect["held_up"] = injection.effect.get("held_up", 0) + await run_blocking(
+                self._count_overlimits, injection.location
+            )
+        effect = await super().revert(key, target)
+        return effect if effect.get("held_up") or effect.get("dropped") else {**effect, "touched": 0}
+
+    def _count_overlimits(self, location: TargetLocation) -> int:
+        try:
+            return tc.count_overlimits(location.namespace, location.interface, self._handle)
+        except (CommandError, NamespaceGoneError):
+            return 0
+
+    def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkBandwidthParameters) -> None:
+        """Add the rate-limited class."""
+        tc.add_limit(namespace, interface, self._handle, _bytes_per_second(parameters), self._host.inherited_fds)
+
+
+def _bytes_per_second(parameters: NetworkBandwidthParameters) -> int:
+    return round(parameters.kilobytes_per_second * 1000)
+
+
+def make(host: Host) -> NetworkBandwidth:
+    """Create the fault."""
+    return NetworkBandwidth(FAULT, NetworkBandwidthParameters, host)

@@ -1,0 +1,16 @@
+"""The `packet_reject` fault, which uses nftables to reject packets with an error to the sender.
+
+Its parameters are defined in `raftchaos.model.faults.packet_reject`.
+"""
+
+from __future__ import annotations
+
+from raftchaos.faults.base import Host
+from raftchaos.faults.network.nft_fault import PacketFilterFault
+from raftchaos.faults.network.ruleset import reject_action
+from raftchaos.model.faults.packet_reject import FAULT, PacketRejectParameters
+
+
+def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:
+    """Create the fault."""
+    return PacketFilterFault(FAULT, PacketRejectParameters, host, lambda parameters: reject_action(parameters.answer))

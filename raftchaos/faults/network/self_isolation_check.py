@@ -1,0 +1,122 @@
+"""The safety check that keeps a network fault from cutting off its own peer. It performs no I/O.
+
+A rule is refused if it names neither a host nor a port, if it matches all loopback traffic, or if it matches traffic
+between the peers of the cluster: connections from this peer to another peer's address, or from another peer to one of
+this peer's ports. An experiment can turn the check off with `safety.disarm: [selfHarm]`.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from raftchaos.address import parse_address
+from raftchaos.errors import Refused
+from raftchaos.faults.network.ruleset import PacketMatch, Ports
+from raftchaos.model.safety import DISARM_HINT
+
+_LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
+_LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
+HINT: Final = f"name other hosts or ports, or {DISARM_HINT}"
+_MAX_EPHEMERAL_FRACTION: Final = 0.1
+"""The fraction of the ephemeral ports that a rule may match while still leaving enough for the cluster."""
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+
+
+def split_cluster_addresses(addresses: Iterable[str]) -> tuple[list[tuple[Address, int]], list[tuple[str, int]]]:
+    """Split the cluster's HOST:PORT addresses into those with an IP address and those with a host name.
+
+    The first list also contains each of the cluster's ports on the loopback addresses.
+    """
+    ip_endpoints: list[tuple[Address, int]] = []
+    named_endpoints: list[tuple[str, int]] = []
+    for address in addresses:
+        host, port = parse_address(address)
+        try:
+            ip_endpoints.append((ipaddress.ip_address(host), port))
+        except ValueError:
+            named_endpoints.append((host, port))
+    ports = sorted({port for _, port in (*ip_endpoints, *named_endpoints)})
+    return [*ip_endpoints, *((network[0], port) for port in ports for network in _LOOPBACK_HOSTS)], named_endpoints
+
+
+def check_packet_match(
+    packet_match: PacketMatch, *, own: bool, cluster: Sequence[tuple[Address, int]], ephemeral: tuple[int, int]
+) -> None:
+    """Raise `Refused`, with the reason, if a fault must not affect the matched packets.
+
+    Args:
+        own: Whether the rules go into the peer's own network namespace.
+        cluster: The addresses and ports of all peers, with host names resolved.
+        ephemeral: The first and last source port of outgoing connections.
+    """
+    if packet_match.is_unrestricted:
+        raise Refused("the fault names neither a host nor a port, so it would cut off everything", hint=HINT)
+    if not own:
+        return
+    if not packet_match.ports and not packet_match.local_ports and _matches_loopback(packet_match):
+        raise Refused("the fault would cut this peer off from loopback", hint=HINT)
+    for address, port in cluster:
+        if _matches_peer_traffic(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
+            raise Refused(
+                f"the fault would cut this peer off from its own cluster: it affects its traffic with {address} "
+                f"(port {port})",
+                hint=HINT,
+            )
+
+
+def check_peer_names(unresolvable: Iterable[str]) -> None:
+    """Raise `Refused` if there are names of peers that the fault would make unresolvable."""
+    if names := sorted(unresolvable):
+        raise Refused(
+            f"the fault would cut this peer off from its own cluster: it finds {', '.join(names)} by name", hint=HINT
+        )
+
+
+def _matches_loopback(packet_match: PacketMatch) -> bool:
+    return packet_match.interface == "lo" or any(
+        network.overlaps(loopback)
+        for network in packet_match.hosts or ()
+        for loopback in _LOOPBACK
+        if network.version == loopback.version
+    )
+
+
+def _matches_peer_traffic(
+    packet_match: PacketMatch, address: Address, port: int, cluster_ports: Iterable[int], ephemeral: tuple[int, int]
+) -> bool:
+    if packet_match.protocol in ("udp", "icmp") or not _matches_address(packet_match, address):
+        return False
+    matches_outbound = _matches_port(packet_match.ports, port) and _matches_many_ephemeral_ports(
+        packet_match.local_ports, ephemeral
+    )
+    matches_inbound = any(
+        _matches_port(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports
+    ) and _matches_many_ephemeral_ports(packet_match.ports, ephemeral)
+    return matches_outbound or matches_inbound
+
+
+def _matches_address(packet_match: PacketMatch, address: Address) -> bool:
+    """Return whether packets to a remote address can match. Its interface is known only for loopback."""
+    if packet_match.hosts is not None and not any(
+        network.version == address.version and address in network for network in packet_match.hosts
+    ):
+        return False
+    if packet_match.interface:
+        return (packet_match.interface == "lo") is address.is_loopback
+    return packet_match.hosts is not None or packet_match.loopback or not address.is_loopback
+
+
+def _matches_port(ports: Ports, port: int) -> bool:
+    return not ports or any(first <= port <= last for first, last in ports)
+
+
+def _matches_many_ephemeral_ports(ports: Ports, ephemeral: tuple[int, int]) -> bool:
+    """Return whether `ports` covers more than the tolerated fraction of the ephemeral range."""
+    if not ports:
+        return True
+    low, high = ephemeral
+    covered = sum(max(0, min(last, high) - max(first, low) + 1) for first, last in ports)
+    return covered > _MAX_EPHEMERAL_FRACTION * (high - low + 1)

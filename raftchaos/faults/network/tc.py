@@ -1,0 +1,230 @@
+"""Manage the peer's queueing discipline (qdisc), which limits and delays packets, with `tc`.
+
+The root is an htb qdisc that passes packets unchanged by default. While they are active, the nftables rules select a
+class by setting a packet's priority. With H as the peer's handle, the hierarchy is:
+
+    H:            root
+      H:1         the link: the rate limit, or unlimited if only a delay is active
+        H:10      limited: a short queue
+        H:30      limited and delayed: netem
+      H:20        delayed: netem
+
+The two parts, limit and delay, can be added and removed independently. A root qdisc that the host has configured is
+never changed. The functions block. The reaper imports this module, so it must stay small and use only the standard
+library.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import json
+import re
+import socket
+import struct
+import threading
+from collections.abc import Sequence
+from typing import Final
+
+from raftchaos.faults.network import netns
+from raftchaos.faults.network.netns import CommandError, NetNamespace
+
+LIMIT: Final = "limit"
+DELAY: Final = "delay"
+LIMITED_CLASS: Final = "10"
+DELAYED_CLASS: Final = "20"
+COMBINED_CLASS: Final = "30"
+_LINK_CLASS: Final = "1"
+_GUARANTEED_RATE: Final = "1000bps"
+"""The rate of a child class without borrowing. It is negligible, so that the link's rate applies."""
+_UNLIMITED_RATE: Final = "rate 12500000000bps"
+"""A rate of 100 Gbit/s. In `tc`, "bps" means bytes per second."""
+_UNLIMITED_CEIL: Final = "ceil 12500000000bps cburst 10mb quantum 65536"
+"""A ceiling of 100 Gbit/s."""
+_QUEUE_SECONDS: Final = 0.2
+"""The length of a limited class's queue, as the time that it takes to drain."""
+_MIN_QUEUE_PACKETS: Final = 10
+"""The minimum length of that queue, in packets of the largest size."""
+_MAX_GSO_BYTES: Final = 65_536
+"""The largest unsegmented packet that the kernel passes to a qdisc."""
+_SEGMENTING_RATE: Final = "rate 125000000bps"
+"""1 Gbit/s, far above the rate of any link whose queue is short enough to need segmentation."""
+_BURST_SECONDS: Final = 0.004
+_MIN_BURST_BYTES: Final = 3_000
+_NETEM_QUEUE_PACKETS: Final = 100_000
+_FIFO_QUEUE_PACKETS: Final = 100
+_KERNEL_HANDLES: Final = ("0:", "ffff:")
+"""The handles of an interface's default qdisc and of the ingress qdisc."""
+_SIOCGIFMTU: Final = 0x8921
+_qdisc_lock: Final = threading.Lock()
+"""Held between reading a qdisc and changing it, because limits and delays are changed from different threads.
+
+The lock is normally held for a few milliseconds, and for a second at most.
+"""
+
+
+class ForeignQdiscError(Exception):
+    """The interface has a qdisc that this peer did not configure. The message describes it."""
+
+
+def handle_of(owner: str) -> str:
+    """Return a peer's qdisc handle, by which peers on one machine tell their qdiscs apart."""
+    number = int.from_bytes(hashlib.sha256(owner.encode()).digest()[:2], "big")
+    return f"{0x8000 + number % 0x7F00:x}:"
+
+
+def class_transitions(handle: str, part: str) -> list[tuple[str, str]]:
+    """Return how a part's rules reclassify packets, as pairs of current class ("" for any) and new class."""
+    own_class, other_class = (LIMITED_CLASS, DELAYED_CLASS) if part == LIMIT else (DELAYED_CLASS, LIMITED_CLASS)
+    return [(handle + other_class, handle + COMBINED_CLASS), ("", handle + own_class)]
+
+
+def read_classes(namespace: NetNamespace, interface: str, handle: str) -> set[str] | None:
+    """Return the peer's leaf classes on an interface, or None if its qdisc is not installed.
+
+    Raises `ForeignQdiscError`, `NamespaceGoneError` or `CommandError`.
+    """
+    is_installed = False
+    classes = set()
+    for qdisc in json.loads(netns.run(namespace, ["tc", "-j", "qdisc", "show", "dev", interface])):
+        parent = str(qdisc.get("parent", ""))
+        if qdisc.get("root") and qdisc["handle"] == handle and qdisc["kind"] == "htb":
+            is_installed = True
+        elif parent.startswith(handle):
+            classes.add(parent.removeprefix(handle))  # Each leaf class has its own qdisc.
+        elif qdisc["handle"] not in _KERNEL_HANDLES:
+            position = "root" if qdisc.get("root") else f"parent {parent}"
+            raise ForeignQdiscError(f"{qdisc['kind']} {qdisc['handle']} {position}")
+    return classes if is_installed else None
+
+
+def add_limit(
+    namespace: NetNamespace, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int] = ()
+) -> None:
+    """Add the rate limit. `tc` inherits `fds`. Raises the same errors as `read_classes`."""
+    with _qdisc_lock:
+        _add_limit(namespace, interface, handle, bytes_per_second, fds)
+
+
+def _add_limit(namespace: NetNamespace, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int]) -> None:
+    classes = read_classes(namespace, interface, handle)
+    rate = f"{bytes_per_second}bps"
+    burst = str(max(_MIN_BURST_BYTES, int(bytes_per_second * _BURST_SECONDS)))
+    mtu = netns.call_in(namespace, lambda: _mtu(interface))
+    queue_bytes = max(int(bytes_per_second * _QUEUE_SECONDS), _MIN_QUEUE_PACKETS * mtu)
+    # A short queue would drop an unsegmented packet of up to 64 KiB as a whole. tbf splits such packets, and its own
+    # rate is too high to matter.
+    queue = "bfifo" if queue_bytes >= _MIN_QUEUE_PACKETS * _MAX_GSO_BYTES else f"tbf {_SEGMENTING_RATE} burst {2 * mtu}"
+    link_options = f"rate {rate} ceil {rate} burst {burst} cburst {burst} quantum 1514"
+    child_options = f"rate {_GUARANTEED_RATE} ceil {rate} cburst {burst} quantum 1514"
+    _run_tc(
+        namespace,
+        *_root_commands(interface, handle, classes),
+        _class_command(interface, handle, "", _LINK_CLASS, link_options),
+        _class_command(interface, handle, _LINK_CLASS, LIMITED_CLASS, child_options),
+        _leaf_command(interface, handle, LIMITED_CLASS, f"{queue} limit {queue_bytes}"),
+        fds=fds,
+    )
+
+
+def add_delay(
+    namespace: NetNamespace, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int] = ()
+) -> None:
+    """Add the delay, with `netem` as netem's arguments. `tc` inherits `fds`. Raises as `read_classes` does."""
+    with _qdisc_lock:
+        _add_delay(namespace, interface, handle, netem, fds)
+
+
+def _add_delay(namespace: NetNamespace, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int]) -> None:
+    classes = read_classes(namespace, interface, handle)
+    leaf = f"netem {' '.join(netem)} limit {_NETEM_QUEUE_PACKETS}"
+    # The kernel does not accept a second netem next to one that duplicates packets.
+    combined_leaf = f"pfifo limit {_FIFO_QUEUE_PACKETS}" if "duplicate" in netem else leaf
+    _run_tc(
+        namespace,
+        *_root_commands(interface, handle, classes),
+        *(
+            []
+            if LIMITED_CLASS in (classes or ())
+            else [_class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")]
+        ),
+        _class_command(interface, handle, "", DELAYED_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"),
+        _leaf_command(interface, handle, DELAYED_CLASS, leaf),
+        _class_command(
+            interface, handle, _LINK_CLASS, COMBINED_CLASS, f"rate {_GUARANTEED_RATE} burst 1600 {_UNLIMITED_CEIL}"
+        ),
+        _leaf_command(interface, handle, COMBINED_CLASS, combined_leaf),
+        fds=fds,
+    )
+
+
+def count_overlimits(namespace: NetNamespace, interface: str, handle: str) -> int:
+    """Return how often the limit has delayed packets. Raises `NamespaceGoneError` or `CommandError`."""
+    text = netns.run(namespace, ["tc", "-s", "class", "show", "dev", interface])  # `tc` has no JSON for this.
+    matches = re.findall(rf"^class htb {handle}(\w+) [^\n]*\n[^\n]*overlimits (\d+)", text, re.MULTILINE)
+    return sum(int(count) for name, count in matches if name in (LIMITED_CLASS, COMBINED_CLASS))
+
+
+def interface_name(namespace: NetNamespace, index: int) -> str | None:
+    """Return the current name of an interface, or None. Raises `NamespaceGoneError` or `CommandError`."""
+    return dict(netns.call_in(namespace, socket.if_nameindex)).get(index)
+
+
+def remove_part(namespace: NetNamespace, interface: str, handle: str, part: str) -> None:
+    """Remove the limit or the delay, and the whole qdisc with the last part. A missing qdisc is ignored."""
+    with _qdisc_lock:
+        _remove_part(namespace, interface, handle, part)
+
+
+def _remove_part(namespace: NetNamespace, interface: str, handle: str, part: str) -> None:
+    try:
+        classes = read_classes(namespace, interface, handle)
+    except ForeignQdiscError:
+        return
+    if classes is None:
+        return
+    if (DELAYED_CLASS if part == LIMIT else LIMITED_CLASS) not in classes:
+        _run_tc(namespace, f"qdisc del dev {interface} root handle {handle}")
+    elif part == LIMIT and LIMITED_CLASS in classes:
+        link = _class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")
+        _run_tc(namespace, link, _delete_class_command(interface, handle, LIMITED_CLASS))
+    elif part == DELAY:
+        _run_tc(
+            namespace,
+            *(
+                _delete_class_command(interface, handle, name)
+                for name in (COMBINED_CLASS, DELAYED_CLASS)
+                if name in classes
+            ),
+        )
+
+
+def _root_commands(interface: str, handle: str, classes: set[str] | None) -> list[str]:
+    return [f"qdisc add dev {interface} root handle {handle} htb default 0"] if classes is None else []
+
+
+def _class_command(interface: str, handle: str, parent: str, name: str, arguments: str) -> str:
+    return f"class replace dev {interface} parent {handle}{parent} classid {handle}{name} htb {arguments}"
+
+
+def _leaf_command(interface: str, handle: str, parent: str, arguments: str) -> str:
+    return f"qdisc replace dev {interface} parent {handle}{parent} {arguments}"
+
+
+def _delete_class_command(interface: str, handle: str, name: str) -> str:
+    return f"class del dev {interface} classid {handle}{name}"
+
+
+def _run_tc(namespace: NetNamespace, *lines: str, fds: Sequence[int] = ()) -> None:
+    """Run several `tc` commands in one process, stopping at the first failure."""
+    netns.run(namespace, ["tc", "-batch", "-"], "\n".join([*lines, ""]), fds)
+
+
+def _mtu(interface: str) -> int:
+    """Return the MTU in bytes of an interface in the calling thread's namespace (see netdevice(7))."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        request = struct.pack("16si12x", interface.encode(), 0)
+        try:
+            return int(struct.unpack("16si12x", fcntl.ioctl(sock, _SIOCGIFMTU, request))[1])
+        except OSError as error:
+            raise CommandError(f"the interface {interface} reports no MTU: {error.strerror}") from None

@@ -1,0 +1,148 @@
+"""The base class of the faults that need a queueing discipline (qdisc) in addition to nftables rules.
+
+The rules assign the matched packets to a class of the peer's qdisc, which limits or delays them.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.faults.base import EndedInjections, Host
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.network import target_resolver, tc
+from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, TargetLocation, build_packet_match
+from raftchaos.faults.network.ruleset import Network, PacketMatch
+from raftchaos.faults.network.tc import ForeignQdiscError
+from raftchaos.model.faults import FaultType
+from raftchaos.model.parameters.network import NetworkParameters
+from raftchaos.threads import run_blocking
+
+P = TypeVar("P", bound=NetworkParameters)
+
+
+class TcFault(NftFault[P], Generic[P]):
+    """A fault that shapes traffic on network interfaces.
+
+    A target is `interface:<name>`: either the configured interface, or each interface that routes to the remote hosts.
+    """
+
+    qdisc_part: str
+    """The part of the qdisc that the fault owns: `LIMIT` or `DELAY`."""
+
+    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalogue, parameters, host)
+        self._handle = tc.handle_of(self._owner)
+
+    @abstractmethod
+    def direction(self, parameters: P) -> str:
+        """Return the affected direction: "incoming", "outgoing" or "both"."""
+
+    @abstractmethod
+    def install_classes(self, namespace: NetNamespace, interface: str, parameters: P) -> None:
+        """Add this fault's classes to the qdisc. The call blocks."""
+
+    def packet_match(self, parameters: P, interface: str) -> PacketMatch:
+        """Return the conditions that the parameters specify, restricted to one interface."""
+        return build_packet_match(parameters, interface, self.direction(parameters))
+
+    def locate_targets(
+        self, parameters: P, namespace: NetNamespace, disarmed: bool, networks: Sequence[Network]
+    ) -> dict[str, TargetLocation]:
+        """Return one target per interface. Raises `Refused` if the host has configured its own qdisc there."""
+        if parameters.interface is not None:
+            target_resolver.check_interface(namespace, parameters.interface)
+        interfaces = (
+            [parameters.interface]
+            if parameters.interface is not None
+            else target_resolver.egress_interfaces(namespace, networks)
+        )
+        if self._needs_qdisc(parameters):
+            for interface in interfaces:
+                self._check_qdisc(namespace, interface)
+        indexes = target_resolver.interface_indexes(namespace)
+        missing = [name for name in interfaces if name not in indexes]
+        if missing:
+            raise NotFound(f"the interface {missing[0]} no longer exists")
+        return {
+            target_resolver.interface_target(namespace, name): TargetLocation(namespace, name, disarmed, indexes[name])
+            for name in interfaces
+        }
+
+    def build_undo_steps(self, injection: NetworkInjection) -> list[UndoStep]:
+        """Return the undo steps. They run in reverse, so the rules are deleted before the qdisc that they feed."""
+        namespace = injection.location.namespace
+        qdisc_step = {
+            "do": "network.queue",
+            "interface": injection.location.interface,
+            "index": injection.location.interface_index,
+            "handle": self._handle,
+            "part": self.qdisc_part,
+            "inode": namespace.inode,
+            "path": namespace.path,
+        }
+        return [qdisc_step, *super().build_undo_steps(injection)]
+
+    async def prepare(self, injection: NetworkInjection, parameters: P) -> None:
+        """Install the qdisc if the fault affects outgoing packets."""
+        injection.uses_qdisc = False
+        if not self._needs_qdisc(parameters):
+            return
+        interface = injection.location.interface
+        try:
+            if (
+                await run_blocking(tc.interface_name, injection.location.namespace, injection.location.interface_index)
+                != interface
+            ):
+                raise NotFound(f"the interface {interface} no longer exists, or has another name")
+            await run_blocking(self.install_classes, injection.location.namespace, interface, parameters)
+            injection.uses_qdisc = True
+        except NamespaceGoneError as error:
+            raise NotFound(str(error)) from None
+        except ForeignQdiscError as error:
+            raise _foreign_qdisc_refusal(interface, error) from None
+        except CommandError as error:
+            raise InjectionFailed(f"the interface {interface} rejected the queueing discipline: {error}") from None
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections whose rules or qdisc have disappeared."""
+        for injection in [
+            injection
+            for injection in self._injections.values()
+            if injection.may_be_active and injection.uses_qdisc and not injection.lost_reason
+        ]:
+            effect_before = injection.effect
+            has_qdisc = await run_blocking(self._has_qdisc, injection.location)
+            # A new effect object means that a pulse has injected the fault again during the check.
+            if not has_qdisc and injection.effect is effect_before:
+                injection.lost_reason = "its queueing discipline was deleted"
+        return await super().ended_early()
+
+    def _has_qdisc(self, location: TargetLocation) -> bool:
+        try:
+            return tc.read_classes(location.namespace, location.interface, self._handle) is not None
+        except ForeignQdiscError:
+            return False
+        except (CommandError, NamespaceGoneError):  # The interface is gone or cannot be read.
+            return True
+
+    def _needs_qdisc(self, parameters: P) -> bool:
+        return self.direction(parameters) != "incoming"
+
+    def _check_qdisc(self, namespace: NetNamespace, interface: str) -> None:
+        try:
+            tc.read_classes(namespace, interface, self._handle)
+        except ForeignQdiscError as error:
+            raise _foreign_qdisc_refusal(interface, error) from None
+        except (CommandError, NamespaceGoneError) as error:
+            raise Refused(f"the interface {interface} cannot be inspected: {error}") from None
+
+
+def _foreign_qdisc_refusal(interface: str, error: ForeignQdiscError) -> Refused:
+    return Refused(
+        f"the interface {interface} already has a custom queueing discipline ({error}), which is never replaced",
+        hint="use another interface, the fault of the proxy, or direction: incoming where the fault has it",
+    )

@@ -1,0 +1,111 @@
+"""The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
+
+Its parameters are defined in `raftchaos.model.faults.custom`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.faults.base import CatalogueFault, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.plugins import executables
+from raftchaos.faults.runtime import counters
+from raftchaos.faults.runtime.injection import undo_parameters
+from raftchaos.faults.stress import process_tree
+from raftchaos.model.faults.custom import FAULT, CustomParameters
+from raftchaos.subprocesses import starting
+from raftchaos.subprocesses.plugin_files import validate_executable
+from raftchaos.threads import run_blocking
+
+TARGET_PREFIX = "plugin:"
+_MAX_OUTPUT_BYTES = 4096
+
+
+class CustomFault(CatalogueFault[CustomParameters]):
+    """Runs executable plug-ins. The target is `plugin:<name>`, so a node runs each one once at a time."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, CustomParameters, host)
+        self._undo_steps: dict[tuple[str, str], UndoStep] = {}
+        self._counters: dict[tuple[str, str], dict[str, int]] = {}
+
+    def unsupported_reason(self) -> str | None:
+        """Require a plug-in directory."""
+        if self._host.plugins is None:
+            return "this peer allows no plug-ins (start it with --plugins DIR)"
+        return None if self._host.plugins.is_dir() else f"there is no folder {self._host.plugins} (see --plugins)"
+
+    def resolve(self, parameters: CustomParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the plug-in as the target, provided that it exists and other users cannot modify it."""
+        name = parameters.plugin
+        directory = self._plugin_directory(name)
+        available = executables.list_plugins(directory.parent)
+        if name not in available:
+            raise NotFound(
+                f"the node {node.name} has no plug-in {name}; it has: {', '.join(available) or 'none'}",
+                hint="the operator of the peer puts its executables inject and revert there",
+            )
+        for executable in executables.EXECUTABLE_NAMES:
+            problem = validate_executable(directory / executable)
+            if problem:
+                raise Refused(f"the plug-in {name} is not run: {problem}", hint="correct its owner and permissions")
+        return (TARGET_PREFIX + name,)
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the step that runs the `revert` executable. The executor fills in the parameters."""
+        folder = str(self._plugin_directory(target.removeprefix(TARGET_PREFIX)))
+        token = process_tree.make_token(self._host.owner, key, target)
+        step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}
+        return [{**step, "parameters": {}}]
+
+    async def inject(self, key: str, target: str, parameters: CustomParameters, seed: int, lease_end: float) -> None:
+        """Run the `inject` executable to completion. Processes that it leaves are marked, and end with the fault."""
+        step = {**self.undo_steps(key, target)[0], "parameters": undo_parameters(parameters)}
+        self._undo_steps[key, target] = step
+        self._counters[key, target] = {"touched": 0}
+        path = Path(step["folder"]) / "inject"
+        environment = executables.environment(step, seed=seed, lease_end=repr(lease_end))
+        try:
+            process = await starting.start_async(
+                [str(path)],
+                {**environment, process_tree.TOKEN_VARIABLE: step["token"]},
+                stdout=asyncio.subprocess.PIPE,
+                stderr=asyncio.subprocess.STDOUT,
+                cwd=path.parent,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise InjectionFailed(f"{path} cannot be started: {error.strerror}") from None
+        output_lines = (await starting.wait_for_output(process, _MAX_OUTPUT_BYTES)).strip().splitlines()
+        if process.returncode != 0:
+            last_line = output_lines[-1] if output_lines else "no output"
+            raise InjectionFailed(f"{path} ended with exit code {process.returncode}: {last_line}")
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Run the `revert` executable in the same way as the reaper."""
+        step = self._undo_steps.get((key, target))
+        if step is None:
+            return {"touched": 0}
+        await run_blocking(self._run_revert, (key, target), step)
+        return dict(self._counters[key, target])
+
+    def _run_revert(self, injection_id: tuple[str, str], step: UndoStep) -> None:
+        """Revert and store the counters in the same thread, so that canceling the caller does not lose them."""
+        counters.add(self._counters[injection_id], executables.revert(step))
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._undo_steps.pop((key, target), None)
+        self._counters.pop((key, target), None)
+
+    def _plugin_directory(self, name: str) -> Path:
+        assert self._host.plugins is not None
+        return self._host.plugins / name
+
+
+def make(host: Host) -> CustomFault:
+    """Create the fault."""
+    return CustomFault(host)

@@ -1,0 +1,108 @@
+"""Find the processes of a container by the container ID in their cgroup paths.
+
+A container name is first resolved to an ID through the API of Docker or Podman.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos.blocking_http import HttpEndpoint, fetch
+from raftchaos.errors import NotFound, Refused
+from raftchaos.faults.process.procfs import ProcessStatus
+
+_ENGINE_TIMEOUT_SECONDS: Final = 1.0  # A container engine normally answers within milliseconds.
+_MAX_RESPONSE_BYTES: Final = 4 * 1024 * 1024
+ENGINE_SOCKETS: Final = ("/run/docker.sock", "/run/podman/podman.sock")
+"""The sockets that may serve Docker's HTTP API."""
+_ID_PREFIX_PATTERN: Final = re.compile(r"[0-9a-f]{12,64}")
+_FULL_ID_PATTERN: Final = re.compile(r"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
+
+
+def container_pids(name: str, candidates: Iterable[ProcessStatus]) -> frozenset[int]:
+    """Return the PIDs of a container, given its name or a prefix of its ID. Raises `NotFound` or `Refused`."""
+    cgroups_by_pid = {
+        proc.pid: paths for proc in candidates if not proc.is_kernel_thread and (paths := read_cgroup_file(proc.pid))
+    }
+    pids: set[int] = set()
+    if _ID_PREFIX_PATTERN.fullmatch(name):
+        pids = {
+            pid for pid, paths in cgroups_by_pid.items() if any(id_.startswith(name) for id_ in container_ids(paths))
+        }
+    if not pids:
+        id_ = _running_containers().get(name)
+        pids = {pid for pid, paths in cgroups_by_pid.items() if id_ is not None and belongs_to_container(paths, id_)}
+    if not pids:
+        raise NotFound(f"found no process of a container {name} on this node")
+    return frozenset(pids)
+
+
+def read_cgroup_file(pid: int) -> str | None:
+    """Return the contents of /proc/PID/cgroup, or None if the process is gone."""
+    try:
+        return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
+    except OSError:
+        return None
+
+
+def container_ids(cgroup_text: str) -> set[str]:
+    """Return the full container IDs that occur in the contents of /proc/PID/cgroup."""
+    return set(_FULL_ID_PATTERN.findall(cgroup_text))
+
+
+def belongs_to_container(cgroup_text: str, container: str) -> bool:
+    """Return whether the contents of /proc/PID/cgroup place a process in the container with this ID.
+
+    A path component must be the ID or end with it, as in `docker-ID.scope`, `cri-containerd-ID.scope` and
+    `system.slice:docker:ID`.
+    """
+    for line in cgroup_text.splitlines():
+        for component in line.split(":", 2)[-1].split("/"):
+            name = component.removesuffix(".scope")
+            if name == container or name.endswith((f"-{container}", f":{container}")):
+                return True
+    return False
+
+
+def _running_containers() -> dict[str, str]:
+    """Return the IDs of all engines' running containers by name. Raises `Refused` if no engine answers."""
+    ids_by_name: dict[str, str] = {}
+    errors: list[str] = []
+    engine_count = 0
+    for socket_path in ENGINE_SOCKETS:
+        if Path(socket_path).is_socket():
+            engine_count += 1
+            try:
+                ids_by_name |= list_engine_containers(socket_path)
+            except (OSError, ValueError) as error:
+                errors.append(f"{socket_path}: {error}")
+    if engine_count == len(errors):
+        reason = "; ".join(errors) or "it has no Docker or Podman"
+        raise Refused(
+            f"the containers of this node cannot be listed: {reason}",
+            hint="start the peer as root, or name at least 12 characters of the container's id",
+        )
+    return ids_by_name
+
+
+def list_engine_containers(socket_path: str) -> dict[str, str]:
+    """Return the IDs of one engine's running containers by name. Raises `OSError` or `ValueError`."""
+    endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
+    response = fetch(
+        endpoint, "GET", "/containers/json", timeout=_ENGINE_TIMEOUT_SECONDS, max_bytes=_MAX_RESPONSE_BYTES
+    )
+    if response.status != 200:
+        raise ValueError(f"it returned {response.status} with {len(response.body)} bytes")
+    return parse_container_list(json.loads(response.body))
+
+
+def parse_container_list(entries: Sequence[Any]) -> dict[str, str]:
+    """Return the IDs by name from Docker's container list. Raises `ValueError` if the list is malformed."""
+    try:
+        return {str(name).lstrip("/"): str(entry["Id"]) for entry in entries for name in entry["Names"]}
+    except (KeyError, TypeError, AttributeError) as error:
+        raise ValueError(f"its response is not a list of containers: {error!r}") from None

@@ -1,0 +1,161 @@
+"""The `process_kill` fault, which sends a signal to processes.
+
+Its parameters are defined in `raftchaos.model.faults.process_kill`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import signal
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from raftchaos.core.answers import join_names
+from raftchaos.errors import InjectionFailed, NotFound
+from raftchaos.faults.base import CatalogueFault, Host, NodeContext, check_discovered_target
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.process import selector, signals
+from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
+from raftchaos.faults.process.replacement import ProcessSnapshot
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.model.faults.process_kill import FAULT, ProcessKillParameters
+from raftchaos.model.resolved import Pod
+
+PID_TARGET: Final = "process"
+"""The kind of a `process:<pid>` target, which stands for exactly one process."""
+SELECTION_TARGET: Final = "processes"
+"""The kind of a `processes:<selection>` target, which stands for whatever matches at the moment.
+
+It is used when a process is killed repeatedly and returns with a new PID, and when victims are drawn at random.
+"""
+
+
+class _ResolvedTarget(NamedTuple):
+    """The pods and processes to which a target was resolved."""
+
+    pods: tuple[Pod, ...]
+    snapshot: ProcessSnapshot
+
+
+class ProcessKill(CatalogueFault[ProcessKillParameters]):
+    """A one-shot fault that signals processes. There is nothing to revert."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, ProcessKillParameters, host)
+        self._start_ticks: dict[tuple[str, str], int] = {}
+        self._repetitions: dict[str, int] = {}
+        self._signal_counts: dict[tuple[str, str], tuple[int, int]] = {}
+        self._resolved: TargetCache[_ResolvedTarget] = TargetCache()
+        self._affected: dict[str, tuple[ProcessKillParameters, _ResolvedTarget, set[int]]] = {}
+        """The parameters, the resolved target and the PIDs that received the signal, by injection key."""
+
+    def resolve(self, parameters: ProcessKillParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return one target per process, or a single target if the selection is evaluated anew each time."""
+        snapshot = ProcessSnapshot.capture(self._select(parameters, node.pods))
+        targets = [selector.make_target_name(PID_TARGET, str(proc.pid)) for proc in snapshot.processes]
+        if parameters.every is not None or parameters.count is not None:
+            targets = [
+                selector.make_target_name(
+                    SELECTION_TARGET, ",".join([*(f"pod={pod}" for pod in node.pods), parameters.label()])
+                )
+            ]
+        for target in targets:
+            self._resolved[target] = _ResolvedTarget(node.pods, snapshot)
+        return tuple(sorted(targets))
+
+    def dry_run(self, parameters: ProcessKillParameters, target: str) -> str:
+        """Name the processes that would be signaled, since a pattern may match more than intended."""
+        if target.startswith(f"{PID_TARGET}:"):
+            return f"sends {parameters.signal} to {selector.describe_process_target(target)}"
+        names = [str(proc) for proc in self._select(parameters, self._resolved[target].pods)]
+        count_prefix = "" if parameters.count is None or parameters.count >= len(names) else f"{parameters.count} of "
+        return f"sends {parameters.signal} to {count_prefix}{join_names(names)}"
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return no steps, but record the process's start time so that a reused PID is never signaled."""
+        kind, _, pid = target.partition(":")
+        proc = read_process(int(pid)) if kind == PID_TARGET else None
+        self._start_ticks[key, target] = 0 if proc is None else proc.start_ticks
+        return []
+
+    async def inject(
+        self, key: str, target: str, parameters: ProcessKillParameters, seed: int, lease_end: float
+    ) -> None:
+        """Send the signal. A process that has exited or ignores the signal does not count as touched."""
+        signal_number = signal.Signals[parameters.signal]
+        victims = await asyncio.to_thread(self._choose_victims, key, target, parameters, seed)
+        if target.startswith(f"{SELECTION_TARGET}:"):
+            # The selection may match other processes than when it was authorized.
+            for proc in victims:
+                await check_discovered_target(f"{PID_TARGET}:{proc.pid}", parameters)
+        deliveries = await asyncio.gather(*(_signal_process(proc, signal_number) for proc in victims))
+        self._signal_counts[key, target] = (deliveries.count(True), deliveries.count(False))
+        if True in deliveries:
+            affected_pids = self._affected.setdefault(key, (parameters, self._resolved[target], set()))[2]
+            affected_pids.update(
+                proc.pid for proc, was_delivered in zip(victims, deliveries, strict=True) if was_delivered
+            )
+
+    async def has_targets_down(self, key: str) -> bool:
+        """Return whether a signaled process has exited or is exiting, and has not been replaced yet."""
+        if key not in self._affected:
+            return False
+        parameters, (pods, snapshot), affected_pids = self._affected[key]
+        reselect = partial(selector.select, parameters, self._host.own_pids(), pods)
+        return await asyncio.to_thread(
+            snapshot.is_awaiting_replacement,
+            affected_pids,
+            reselect,
+            terminating=parameters.signal in ("SIGTERM", "SIGINT"),
+        )
+
+    def _choose_victims(
+        self, key: str, target: str, parameters: ProcessKillParameters, seed: int
+    ) -> Sequence[ProcessStatus]:
+        if target.startswith(f"{PID_TARGET}:"):
+            proc = read_process(int(target.partition(":")[2]))
+            return [proc] if proc is not None and proc.start_ticks == self._start_ticks.get((key, target)) else []
+        repetition = self._repetitions[key] = self._repetitions.get(key, 0) + 1
+        try:
+            candidates = self._select(parameters, self._resolved[target].pods)
+        except NotFound:  # The process is being restarted. The next repetition will find it.
+            return []
+        count = len(candidates) if parameters.count is None else min(parameters.count, len(candidates))
+        return random.Random(f"{seed}/{repetition}").sample(candidates, count)
+
+    def _select(self, parameters: ProcessKillParameters, pods: Sequence[Pod]) -> list[ProcessStatus]:
+        return selector.check_signal_permission(selector.select(parameters, self._host.own_pids(), pods))
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Return how many processes received the signal and how many did not. Nothing is reverted."""
+        count, ignored = self._signal_counts.get((key, target), (0, 0))
+        return {"signalled": count, "touched": count, **({"ignored": ignored} if ignored else {})}
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return the same counts as `revert`."""
+        return await self.revert(key, target)
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._start_ticks.pop((key, target), None)
+        self._signal_counts.pop((key, target), None)
+        self._repetitions.pop(key, None)
+        self._affected.pop(key, None)
+
+
+async def _signal_process(victim: ProcessStatus, signal_number: int) -> bool | None:
+    with ProcessHandle(victim.pid, victim.start_ticks) as handle:
+        try:
+            return await signals.send_and_confirm(handle, signal_number)
+        except PermissionError:
+            raise InjectionFailed(
+                f"process {victim} may not be signalled: the peer lacks the capability CAP_KILL",
+                hint="start the peer as root, or with AmbientCapabilities=CAP_KILL in its systemd unit",
+            ) from None
+
+
+def make(host: Host) -> ProcessKill:
+    """Create the fault."""
+    return ProcessKill(host)

@@ -1,0 +1,138 @@
+"""The `process_pause` fault, which suspends processes with SIGSTOP and resumes them with SIGCONT.
+
+Its parameters are defined in `raftchaos.model.faults.process_pause`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.process import selector, undo
+from raftchaos.faults.process.procfs import ProcessHandle, read_process
+from raftchaos.model.faults.process_pause import FAULT, ProcessPauseParameters
+
+_STOP_TIMEOUT_SECONDS: Final = 0.5
+"""The time that a process may take to stop, since its threads first finish their work in the kernel."""
+_POLL_INTERVAL_SECONDS: Final = 0.01
+
+
+@dataclass(slots=True)
+class _Pause:
+    """The state of one injection into one process."""
+
+    pid: int
+    start_ticks: int
+    stopped_at: float = 0.0
+    """The monotonic time at which the process stopped, or 0 if it is not known to be stopped."""
+    effect: dict[str, int] | None = None
+
+
+class ProcessPause(CatalogueFault[ProcessPauseParameters]):
+    """A fault that pauses processes. Its targets are `process:<pid>`."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, ProcessPauseParameters, host)
+        self._pauses: dict[tuple[str, str], _Pause] = {}
+
+    def resolve(self, parameters: ProcessPauseParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return one target per process. An already stopped process is refused, as reverting would resume it."""
+        selected = selector.check_signal_permission(selector.select(parameters, self._host.own_pids(), node.pods))
+        paused_by_us = {(pause.pid, pause.start_ticks) for pause in self._pauses.values() if pause.stopped_at}
+        already_stopped = [
+            proc for proc in selected if proc.is_stopped and (proc.pid, proc.start_ticks) not in paused_by_us
+        ]
+        if already_stopped:
+            raise Refused(f"process {already_stopped[0]} is paused already", hint="continue it first: kill -CONT")
+        return tuple(sorted(f"process:{proc.pid}" for proc in selected))
+
+    def dry_run(self, parameters: ProcessPauseParameters, target: str) -> str:
+        """Name the process that would be stopped, since a pattern may match more than intended."""
+        return f"stops {selector.describe_process_target(target)}"
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the step that resumes the process that has this PID now, and never a later one."""
+        pid = int(target.partition(":")[2])
+        proc = read_process(pid)
+        pause = self._pauses[key, target] = _Pause(pid, 0 if proc is None else proc.start_ticks)
+        return [{"do": "processes.resume", "pid": pause.pid, "start": pause.start_ticks}]
+
+    async def inject(
+        self, key: str, target: str, parameters: ProcessPauseParameters, seed: int, lease_end: float
+    ) -> None:
+        """Send SIGSTOP and wait until the process has stopped. A missing process does not count as touched."""
+        pause = self._pauses[key, target]
+        pause.effect = {"touched": 0}
+        with ProcessHandle(pause.pid, pause.start_ticks) as handle:
+            try:
+                if not handle.send_signal(signal.SIGSTOP):
+                    return
+            except PermissionError:
+                raise InjectionFailed(
+                    f"process {pause.pid} may not be stopped: the peer lacks the capability CAP_KILL"
+                ) from None
+            deadline = time.monotonic() + _STOP_TIMEOUT_SECONDS
+            while (proc := handle.read_info()) is not None and not proc.is_stopped:
+                if time.monotonic() > deadline:
+                    raise InjectionFailed(f"process {proc} still runs {_STOP_TIMEOUT_SECONDS} s after SIGSTOP")
+                await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+        if proc is not None:
+            pause.stopped_at = time.monotonic()
+            pause.effect = {"signalled": 1, "touched": 1}
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Resume the process, and return whether it was stopped and for how many milliseconds."""
+        pause = self._pauses.get((key, target))
+        if pause is None:
+            return {"touched": 0}
+        undo.resume({"pid": pause.pid, "start": pause.start_ticks})
+        effect = self._current_effect(pause)
+        pause.stopped_at = 0.0
+        pause.effect = effect
+        return effect
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return whether the process was stopped and for how many milliseconds so far."""
+        pause = self._pauses.get((key, target))
+        return {"touched": 0} if pause is None else self._current_effect(pause)
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections whose process another program has resumed. A process that exited is not lost."""
+        return {
+            key_and_target: "the process was resumed by another program"
+            for key_and_target, pause in self._pauses.items()
+            if pause.stopped_at
+            and (proc := read_process(pause.pid)) is not None
+            and proc.start_ticks == pause.start_ticks
+            and not (proc.is_stopped or proc.has_exited)
+        }
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._pauses.pop((key, target), None)
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        """Return the injections whose process /proc still shows as stopped."""
+        active = []
+        for (key, target), pause in self._pauses.items():
+            proc = read_process(pause.pid)
+            if pause.stopped_at and proc is not None and proc.start_ticks == pause.start_ticks and proc.is_stopped:
+                active.append((key, target))
+        return active
+
+    def _current_effect(self, pause: _Pause) -> dict[str, int]:
+        effect = dict(pause.effect or {"touched": 0})
+        if pause.stopped_at:
+            effect["pausedMs"] = int((time.monotonic() - pause.stopped_at) * 1000)
+        return effect
+
+
+def make(host: Host) -> ProcessPause:
+    """Create the fault."""
+    return ProcessPause(host)

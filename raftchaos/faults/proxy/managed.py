@@ -1,0 +1,196 @@
+"""Adapts the faults that the data plane implements to the `Fault` interface.
+
+This module resolves the target proxies and forwards requests to the data plane. For a fault on a pod, it also starts a
+proxy in the pod and redirects connections to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec import to_builtins
+
+from raftchaos.core.interfaces import ProxyControl
+from raftchaos.core.proxied import FaultSpec
+from raftchaos.errors import NotFound, RaftchaosError, Refused
+from raftchaos.faults.base import CatalogueFault, EndedInjections, Fault, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
+from raftchaos.hints import RunCommand
+from raftchaos.model.described import explain_protocol_mismatch
+from raftchaos.model.faults import FaultType
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.parameters.proxied import ConnectionOrRequestParameters, ProxyParameters
+from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET
+from raftchaos.model.proxy_faults import proxy_fault_type
+from raftchaos.model.runs import PROXY_TARGET_PREFIX
+
+
+class ProxyFault(CatalogueFault[ProxyParameters]):
+    """A fault that a proxy injects. A target is `proxy:<name>`: a proxy of the node, or one inside a pod."""
+
+    pulses_itself = True
+    holds_deadline = True
+
+    def __init__(self, catalogue: FaultType, host: Host) -> None:
+        assert issubclass(catalogue.parameters, ProxyParameters)
+        super().__init__(catalogue, catalogue.parameters, host)
+        self._proxy = host.proxy
+        self._mitm_proxies = host.mitm_proxies
+        self._clusters = host.clusters
+        self._active: set[tuple[str, str]] = set()
+        self._pod_redirector = PodRedirector(host, catalogue.type)
+        self._with_pod_proxy: set[tuple[str, str]] = set()
+
+    def resolve(self, parameters: ProxyParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the named proxies (default: all) with their clusters' proxies, or the ports or calls of pods."""
+        if node.pods and parameters.calls:
+            terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
+            return self._pod_redirector.resolve_calls(node.pods, parameters.calls.lower(), terminate_tls=terminates_tls)
+        if node.pods:
+            return self._pod_redirector.resolve(
+                node.pods, exempt_kubelet=KUBELET_PROBES_SAFETY_NET not in node.disarmed
+            )
+        selected = parameters.target_proxies(list(node.proxies))
+        missing = [name for name in selected if name not in node.proxies]
+        if missing:
+            available = ", ".join(node.proxies) or "none"
+            raise NotFound(
+                f"found no proxy {', '.join(missing)} for the fault {self.type} (the node has {available})",
+                hint=RunCommand("correct the name, or add the proxy", "raftchaos proxy add NAME LISTEN UPSTREAM"),
+            )
+        without_certificate = (
+            sorted(set(selected) - self._mitm_proxies()) if parameters.needs_issued_certificate else []
+        )
+        if without_certificate:
+            proxy = without_certificate[0]
+            raise Refused(
+                f"found no certificate of the peer for the proxy {proxy}, expected one that its clients trust",
+                hint="add the proxy with `--certificate auto`, and start its clients with `raftchaos exec`",
+            )
+        passthrough = sorted(node.tls_passthrough_proxies.intersection(selected))
+        if passthrough and (parameters.proxy or len(passthrough) == len(selected)) and self._requires_http(parameters):
+            raise Refused(
+                explain_protocol_mismatch("TLS", self.type, f"proxy {passthrough[0]}"),
+                hint="make the proxy end TLS (`raftchaos proxy add --certificate`, or `https://…` as its upstream), "
+                "or use a fault of TCP",
+            )
+        cluster_proxies = (member for name in selected for member in self._clusters().get(name, ()))
+        return tuple(PROXY_TARGET_PREFIX + name for name in sorted({*selected, *cluster_proxies}))
+
+    def _requires_http(self, parameters: ProxyParameters) -> bool:
+        return self._catalogue.protocol == "http" or (
+            isinstance(parameters, ConnectionOrRequestParameters) and parameters.needs_http()
+        )
+
+    def dry_run(self, parameters: ProxyParameters, target: str) -> str | None:
+        """Describe the side effects on a pod, such as kubelet probes that cannot be exempted."""
+        return self._pod_redirector.dry_run(target)
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return a request to the data plane. For a pod, the redirect is removed before that request is sent."""
+        redirect_steps = (
+            self._pod_redirector.undo_steps(key, target) if self._pod_redirector.is_pod_target(target) else []
+        )
+        return [
+            {"do": "proxy.revert", "socket": self._proxy.socket_path, "key": data_plane_key(key, target)},
+            *redirect_steps,
+        ]
+
+    async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
+        """Start the fault in the data plane, which enforces the end of the lease by itself."""
+        name = target.removeprefix(PROXY_TARGET_PREFIX)
+        in_pod = self._pod_redirector.is_pod_target(target)
+        if in_pod:
+            await self._pod_redirector.acquire_proxy(target)
+            self._with_pod_proxy.add((key, target))
+        encoded = encode_for_proxy(parameters)
+        exempt_probes = self._pod_redirector.exempt_probes(target)
+        spec = FaultSpec(data_plane_key(key, target), self.type, name, encoded, seed, lease_end, spares=exempt_probes)
+        await self._proxy.inject(spec)
+        if in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
+            await self._pod_redirector.start_redirect(key, target, lease_end)
+        self._active.add((key, target))
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """End the fault in the data plane, and return its counters."""
+        self._active.discard((key, target))
+        has_pod_proxy = (key, target) in self._with_pod_proxy
+        if has_pod_proxy:
+            await self._pod_redirector.stop_redirect(key, target)
+        effect = await self._proxy.revert(data_plane_key(key, target))
+        if has_pod_proxy:
+            effect = {**effect, **await self._pod_redirector.finish_redirect(key, target)}
+            self._with_pod_proxy.discard((key, target))
+            await self._pod_redirector.release_proxy(target)
+        return effect
+
+    async def renew(self, lease_end: float) -> None:
+        """Extend the redirect rules in pods. The data plane receives the lease separately."""
+        await self._pod_redirector.renew(lease_end)
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections whose redirect is gone, or that the data plane has expired or refused."""
+        expected = set(self._active)
+        if not expected or not self._proxy.ready:
+            return self._pod_redirector.ended_early()
+        active = await self._proxy.active_keys()
+        ended = {
+            injection_id: "the proxy process has ended it"
+            for injection_id in expected
+            if data_plane_key(*injection_id) not in active
+        }
+        return {**self._pod_redirector.ended_early(), **ended}
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return the data plane's counters for an injection."""
+        counters = (await self._proxy.effects()).get(data_plane_key(key, target), {})
+        return {**counters, **self._pod_redirector.effects(target)} if counters else {}
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        """Return the injections of this type that the data plane reports as active."""
+        active = await self._proxy.active_keys()
+        return [
+            (key.rpartition("@")[0] or key, PROXY_TARGET_PREFIX + name)
+            for key, (fault, name) in active.items()
+            if fault == self.type
+        ]
+
+    async def forget(self, key: str, target: str) -> None:
+        """Make the data plane discard the counters of an injection."""
+        self._pod_redirector.forget(key, target)
+        await self._proxy.forget(data_plane_key(key, target))
+
+
+def build_proxy_fault(name: str, host: Host) -> ProxyFault:
+    """Create the fault of a type that the data plane implements."""
+    return ProxyFault(proxy_fault_type(name), host)
+
+
+async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fault]) -> frozenset[str]:
+    """Return the proxies that have relayed TLS but seen no requests.
+
+    The result is empty if the data plane does not respond, or none of `faults` is a proxy fault.
+    """
+    if not proxy.ready or not any(isinstance(fault, ProxyFault) for fault in faults):
+        return frozenset()
+    try:
+        stats_by_proxy = await proxy.stats()
+    except RaftchaosError:
+        return frozenset()
+    return frozenset(name for name, stats in stats_by_proxy.items() if stats.tls and not stats.requests)
+
+
+def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
+    """Encode parameters for the proxy process, including the internal ones that documents cannot set.
+
+    Those that choose the proxy are left out, because a `FaultSpec` names one proxy itself.
+    """
+    encoded: dict[str, Any] = to_builtins(parameters)
+    return {name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "calls")}
+
+
+def data_plane_key(key: str, target: str) -> str:
+    """Return the key by which the data plane identifies one fault on one proxy."""
+    return f"{key}@{target.removeprefix(PROXY_TARGET_PREFIX)}"

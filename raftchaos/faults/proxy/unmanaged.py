@@ -1,0 +1,335 @@
+"""Unmanaged faults, which a caller sets directly on the node's proxies through the toxiproxy API.
+
+They belong to no task, and no leader grants them. Like all faults, they end when the node's lease expires. Unlike
+others, they may be set while there is no lease, because a machine that has lost its cluster may be under test.
+
+Their undo records therefore name the main process as the holder. The reaper reverts them when that process dies, and
+leaves the expiry of the node's lease to this module. In the data plane they depend on a separate lease, `MAIN_LEASE`,
+which this module renews, so they also end if the main process hangs for too long.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Iterable, Sequence, Set
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import quote
+
+from msgspec import ValidationError, convert
+
+from raftchaos import limits
+from raftchaos.clock import Clock
+from raftchaos.core.caller_proxies import RequestedFault
+from raftchaos.core.interfaces import ProxyControl
+from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
+from raftchaos.errors import FaultRefused, RaftchaosError, Refused
+from raftchaos.faults.proxy.managed import data_plane_key, encode_for_proxy
+from raftchaos.faults.reaper.pid_watch import process_start_time
+from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.injection import Injection, fault_seed
+from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX
+from raftchaos.model.proxy_faults import proxy_fault_type
+from raftchaos.model.runs import PROXY_TARGET_PREFIX
+
+_RENEWAL_INTERVAL_SECONDS: Final = 0.5
+"""How often the main process renews `MAIN_LEASE`."""
+
+log = logging.getLogger(__name__)
+
+_MAX_LABEL_LENGTH = 40
+"""Labels in keys are truncated, because all keys must fit into one message to the data plane."""
+
+
+@dataclass(slots=True)
+class _PendingRevert:
+    """Injections that must end. Reverting them is retried until it succeeds."""
+
+    injections: tuple[Injection, ...]
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held during a revert. A concurrent revert would find that the executor has forgotten the key."""
+
+
+class UnmanagedFaults:
+    """The faults that callers have set. `run` renews their lease, and ends them when they are not allowed."""
+
+    def __init__(
+        self,
+        executor: FaultExecutor,
+        proxy: ProxyControl,
+        clock: Clock,
+        *,
+        incarnation: int,
+        check: Callable[[], None],
+    ) -> None:
+        """Start without faults. `check` must raise `Refused` with the reason whenever no fault may be active."""
+        self._executor = executor
+        self._proxy = proxy
+        self._clock = clock
+        self._incarnation = incarnation
+        self._check_allowed = check
+        self._holder = f"{os.getpid()} {process_start_time(os.getpid())}"
+        self._starting: dict[str, tuple[Injection, ...]] = {}
+        self._active: dict[str, tuple[Injection, ...]] = {}
+        self._pending_reverts: dict[str, _PendingRevert] = {}
+        self._change_count = 0
+        self._lease_end = 0.0
+        self._stopping = False
+        self._wakeup = asyncio.Event()
+
+    # ---- queries
+
+    def active_keys(self) -> Set[str]:
+        """Return the keys of the active faults."""
+        return self._active.keys()
+
+    def affects_target(self, target: str) -> bool:
+        """Return whether a fault on the target is starting, active or not yet reverted."""
+        ending = [pending.injections for pending in self._pending_reverts.values()]
+        groups = [*self._starting.values(), *self._active.values(), *ending]
+        return any(injection.target == target for injections in groups for injection in injections)
+
+    # ---- changes
+
+    async def inject(self, label: str, proxy: str, faults: Sequence[RequestedFault]) -> str:
+        """Inject either all of the faults into a proxy or none of them, and return their common key."""
+        await self._wait_until_ready()
+        self._change_count += 1
+        key = f"{TOXIPROXY_RUN_PREFIX}{quote(label[:_MAX_LABEL_LENGTH], safe='')}/{self._incarnation}/{self._change_count}"
+        injections = tuple(
+            self._create_injection(key, index, requested, PROXY_TARGET_PREFIX + proxy)
+            for index, requested in enumerate(faults)
+        )
+        self._starting[key] = injections
+        try:
+            await self._executor.record_unmanaged(key, injections, self._holder)
+            await self._send_to_data_plane(injections)
+        except BaseException:
+            self._pending_reverts[key] = _PendingRevert(self._starting.pop(key))
+            self.wake()  # `run` retries if the revert below fails.
+            await self._try_revert(key)
+            raise
+        self._active[key] = self._starting.pop(key)
+        if len(self._active) == 1:
+            self.wake()  # There is now a lease to renew.
+        return key
+
+    async def replace_all(self, key: str, faults: Sequence[RequestedFault]) -> None:
+        """Replace the faults of a key with the same number of other faults.
+
+        The existing undo record covers the new faults, so this does not wait for the disk. If the data plane refuses
+        them, the old faults remain. After any other error the key is reverted, because it is unknown which faults are
+        active.
+        """
+        await self._wait_until_ready()
+        if key not in self._active:
+            raise Refused("it was reverted meanwhile")
+        self._change_count += 1  # This changes the seed, so that each change draws a different sample.
+        current = self._active[key]
+        replacements = [
+            self._create_injection(key, injection.index, fault, injection.target)
+            for injection, fault in zip(current, faults, strict=True)
+        ]
+        try:
+            await self._send_to_data_plane(replacements)
+        except FaultRefused:
+            raise
+        except BaseException:
+            await self.revert(key)
+            raise
+        finally:
+            if key not in self._active:  # The key was reverted meanwhile, so remove what was injected since.
+                await self._remove_from_data_plane(replacements)
+        for injection, replacement in zip(current, replacements, strict=True):
+            injection.fault = replacement.fault
+            injection.parameters = replacement.parameters
+            injection.seed = replacement.seed
+
+    async def reinject(self, proxy: str) -> None:
+        """Inject a proxy's faults again after it was replaced by a new proxy of the same name.
+
+        The first fault that fails and all later ones are reverted, so that no inactive fault is reported as active.
+        """
+        problem: RaftchaosError | None = None
+        for key in self._keys_on_proxy(proxy):
+            injections = self._active.get(key, ())
+            try:
+                if problem is None:
+                    await self._wait_until_ready()
+                    await self._send_to_data_plane(injections)
+            except RaftchaosError as error:
+                problem = error
+            if problem is not None:
+                await self.revert(key)
+            if key not in self._active:  # The key was reverted meanwhile, so remove what was injected since.
+                await self._remove_from_data_plane(injections)
+        if problem is not None:
+            raise problem
+
+    async def clear(self, proxy: str) -> None:
+        """Revert all unmanaged faults of a proxy."""
+        for key in self._keys_on_proxy(proxy):
+            await self.revert(key)
+
+    async def revert(self, key: str) -> None:
+        """Revert the faults of a key. This is idempotent, and `run` retries it if it fails."""
+        if key in self._active:
+            self._schedule_revert([key])
+            await self._try_revert(key)
+
+    async def stop(self) -> None:
+        """Refuse new faults and revert all existing ones, because the peer is shutting down."""
+        self._stopping = True
+        self._schedule_revert_all("the peer ends")
+        await asyncio.gather(*(self._try_revert(key) for key in list(self._pending_reverts)))
+
+    # ---- leases
+
+    def on_renewed(self, end: float, epoch: int) -> None:
+        """Do nothing when the node's lease is renewed."""
+
+    def on_lapsed(self, epoch: int) -> None:
+        """End all faults, because the node's lease has expired."""
+        self._schedule_revert_all("this node has lost the majority of its cluster")
+        self.wake()
+
+    def wake(self) -> None:
+        """Make `run` check immediately whether the faults may stay active."""
+        self._wakeup.set()
+
+    async def run(self) -> None:
+        """Renew the lease and revert faults that must end, until canceled.
+
+        Each revert has its own task, so a slow one delays neither the renewal nor other reverts.
+        """
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._wakeup.clear()
+                self._renew_or_expire()
+                for key, pending in self._pending_reverts.items():
+                    if not pending.lock.locked():
+                        group.create_task(self._try_revert(key))
+                try:
+                    async with asyncio.timeout(
+                        _RENEWAL_INTERVAL_SECONDS if self._active or self._pending_reverts else None
+                    ):
+                        await self._wakeup.wait()
+                except TimeoutError:
+                    continue
+
+    def _renew_or_expire(self) -> None:
+        if not self._active:
+            return
+        if self._clock.boot() >= self._lease_end:
+            self._schedule_revert_all(f"the main process stalled for more than {limits.TOXIPROXY_LEASE:g} s")
+            return
+        try:
+            self._check_allowed()
+        except Refused as error:
+            self._schedule_revert_all(str(error))
+            return
+        self._renew()
+        unfinished = self._executor.unfinished_runs()
+        reverted_externally = [key for key in self._active if key not in unfinished]
+        if reverted_externally:
+            log.warning("reverted by hand: %s", ", ".join(reverted_externally))
+            self._schedule_revert(reverted_externally)
+
+    # ---- helpers
+
+    async def _wait_until_ready(self) -> None:
+        """Wait for the reaper and the data plane, which may be starting or restarting."""
+        try:
+            async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
+                while not self._is_ready():
+                    self._check_can_inject(allow_unready=True)
+                    await asyncio.sleep(limits.OLD_REAPER_POLL_INTERVAL)
+        except TimeoutError:
+            self._check_can_inject()
+
+    def _is_ready(self) -> bool:
+        return self._executor.clean and self._proxy.ready
+
+    def _check_can_inject(self, *, allow_unready: bool = False) -> None:
+        if self._stopping:
+            raise Refused("the peer is about to end")
+        self._check_allowed()
+        if not (allow_unready or self._is_ready()):
+            raise Refused("the reaper or the proxy process of this node is not ready", hint="try again in a second")
+
+    def _renew(self) -> None:
+        """Extend the lease, unless that happened very recently, since each change calls this several times.
+
+        An expired lease is not extended. Its faults have ended, which `run` reports.
+        """
+        now = self._clock.boot()
+        end = now + limits.TOXIPROXY_LEASE
+        if end - self._lease_end >= _RENEWAL_INTERVAL_SECONDS / 2 and (now < self._lease_end or not self._active):
+            self._lease_end = end
+            self._proxy.set_lease(self._lease_end, MAIN_LEASE)
+
+    def _create_injection(self, key: str, index: int, requested: RequestedFault, target: str) -> Injection:
+        fault = self._executor.fault(requested.type)
+        try:  # `Fault.decode` would reject the internal parameters that toxics need.
+            parameters = convert(requested.parameters, proxy_fault_type(requested.type).parameters)
+        except ValidationError as error:
+            raise FaultRefused(f"{requested.type}: {error}") from None
+        return Injection(index, fault, target, parameters, f"{key}#{index}", fault_seed(self._change_count, key, index))
+
+    def _keys_on_proxy(self, proxy: str) -> list[str]:
+        return [
+            key
+            for key, injections in self._active.items()
+            if any(injection.target == PROXY_TARGET_PREFIX + proxy for injection in injections)
+        ]
+
+    async def _send_to_data_plane(self, injections: Sequence[Injection]) -> None:
+        self._check_can_inject()  # Check again, because writing the undo record may have been slow.
+        self._renew()
+        try:
+            async with asyncio.timeout(limits.INJECT_TIMEOUT):
+                for injection in injections:
+                    injection.maybe_active = True
+                    key = data_plane_key(injection.key, injection.target)
+                    proxy = injection.target.removeprefix(PROXY_TARGET_PREFIX)
+                    parameters = encode_for_proxy(injection.parameters)
+                    spec = FaultSpec(
+                        key, injection.fault.type, proxy, parameters, injection.seed, self._lease_end, lease=MAIN_LEASE
+                    )
+                    await self._proxy.inject(spec)
+        except TimeoutError:
+            raise Refused(f"the proxy process did not inject it within {limits.INJECT_TIMEOUT:g} s") from None
+        self._check_can_inject()
+
+    def _schedule_revert_all(self, reason: str) -> None:
+        if self._active:
+            log.warning("reverted the faults set through the toxiproxy API (%d): %s", len(self._active), reason)
+        self._schedule_revert(list(self._active))
+
+    def _schedule_revert(self, keys: Iterable[str]) -> None:
+        for key in keys:
+            self._pending_reverts[key] = _PendingRevert(self._active.pop(key))
+
+    async def _try_revert(self, key: str) -> None:
+        """Make one attempt to revert a key that is scheduled for it."""
+        pending = self._pending_reverts.get(key)
+        if pending is None:
+            return
+        async with pending.lock:
+            if key not in self._pending_reverts:
+                return
+            revert = await self._executor.revert(key)
+            if revert.ok:
+                del self._pending_reverts[key]
+                await self._executor.forget(key)
+            else:
+                log.warning("%s could not be reverted yet: %s", key, revert.error)
+
+    async def _remove_from_data_plane(self, injections: Sequence[Injection]) -> None:
+        for injection in injections:
+            try:
+                await self._proxy.revert(data_plane_key(injection.key, injection.target))
+            except RaftchaosError as error:  # Reverting the undo record reports the error, and retries.
+                log.debug("%s was not reverted at once: %s", injection.key, error)

@@ -1,0 +1,200 @@
+"""Determines the blast radius of a target: the pods that a fault affects, and whether it affects the node.
+
+A pod can be reached through its processes, its container, its network, its address or its disk. Permissions are
+therefore checked against what a target really is on the machine, not against the selector that chose it. A target of an
+unknown kind counts as the entire node, which needs the most privileges, so a new fault type is restricted by default.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftchaos.errors import NotFound, Refused
+from raftchaos.faults.base import NodeContext
+from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.network.ruleset import Network
+from raftchaos.faults.process import pods, procfs, selector, systemd
+from raftchaos.faults.process.containers import read_cgroup_file
+from raftchaos.faults.process.procfs import iter_processes, with_descendants
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.parameters.network import NamespaceParameters, NetworkParameters, port_range
+from raftchaos.model.parameters.selection import ProcessSelection
+
+RadiusFinder = Callable[[str, Parameters, NodeContext], "TargetBlastRadius"]
+"""Computes the blast radius of one kind of target from its name, the fault's parameters and the node."""
+
+_NETNS_INODE: Final = re.compile(r"netns=(\d+)")
+
+
+class TargetBlastRadius(NamedTuple):
+    """The parts of a Kubernetes node that a fault affects."""
+
+    node: bool = False
+    """Whether the fault affects something that belongs to no pod."""
+    all_pods: bool = False
+    """Whether the fault affects the entire node, including all of its pods."""
+    pods: frozenset[str] = frozenset()
+    """The UIDs of the pods that are known to be affected."""
+    addresses: tuple[Network, ...] = ()
+    """Pods with these addresses are also affected, because the node forwards their traffic."""
+    controller_path: str = ""
+    """The API path of a workload controller, such as a Deployment, whose pods are affected on all nodes."""
+
+
+_ENTIRE_NODE: Final = TargetBlastRadius(node=True, all_pods=True)
+
+
+def find_blast_radius(target: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    """Return the current blast radius of a target (`<kind>:<name>`). This reads /proc.
+
+    Raises:
+        Refused: If the target leads into a pod that cannot be identified.
+    """
+    kind, _, name = target.partition(":")
+    try:
+        return _FINDER_BY_TARGET_KIND.get(kind, _selected_pods_radius)(name, parameters, node)
+    except NotFound:  # The target no longer exists, so nothing is affected.
+        return TargetBlastRadius()
+
+
+def _selected_pods_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    return TargetBlastRadius(pods=frozenset(pod.uid for pod in node.pods)) if node.pods else _ENTIRE_NODE
+
+
+def _node_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    return _ENTIRE_NODE
+
+
+def _controller_finder(kind: str) -> RadiusFinder:
+    def find(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+        namespace, _, controller_name = name.partition("/")
+        return TargetBlastRadius(controller_path=f"/apis/apps/v1/namespaces/{namespace}/{kind}/{controller_name}")
+
+    return find
+
+
+def _process_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    return _radius_of_pids([int(name)])
+
+
+def _selection_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    return _radius_of_pids(_selected_pids(parameters, node))
+
+
+def _unit_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    return _radius_of_pids(process.pid for process in systemd.unit_processes(name, ()))
+
+
+def _command_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    """Return the entire node, since a command can do anything, with the pods of the selected processes."""
+    selects = isinstance(parameters, ProcessSelection) and parameters.has_selector
+    selected = _radius_of_pids(_selected_pids(parameters, node)) if selects else TargetBlastRadius()
+    return _ENTIRE_NODE._replace(pods=selected.pods)
+
+
+def _cgroup_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    """Return the radius of all processes in the cgroups of the selected processes."""
+    groups = {_cgroup_v2_path(pid) for pid in _selected_pids(parameters, node)}
+    return _radius_of_pids(
+        pid for pid in _all_pids() if any(systemd.is_in_cgroup(read_cgroup_file(pid), group) for group in groups)
+    )
+
+
+def _path_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    owners = pods.pods_owning_path(name)
+    return TargetBlastRadius(node=not node.pods, pods=owners | {pod.uid for pod in node.pods})
+
+
+def _network_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    interface = parameters.interface if isinstance(parameters, NamespaceParameters) else None
+    return _traffic_radius(name, parameters, node, interface)
+
+
+def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interface: str | None) -> TargetBlastRadius:
+    """Return the radius of a fault on the traffic of a network namespace.
+
+    A pod's namespace affects all processes in it. The node's namespace also forwards the traffic of pods, so it affects
+    the pods that the parameters identify by address or listening port. An interface that leads into a pod is refused.
+    """
+    if node.pods:
+        return _selected_pods_radius(name, parameters, node)
+    match = _NETNS_INODE.match(name)
+    inode = int(match[1]) if match else netns.own_namespace().inode
+    if inode not in {netns.own_namespace().inode, *_netns_inodes([1])}:
+        return _radius_of_pids(pid for pid in _all_pids() if _netns_inodes([pid]) == {inode})
+    if interface and target_resolver.is_veth(netns.own_namespace(), interface):
+        raise Refused(
+            f"the interface {interface} leads into a pod or a container",
+            hint="choose the pod itself, with targetPods, or name it as `namespace`",
+        )
+    remote_hosts = parameters.remote_hosts if isinstance(parameters, NamespaceParameters) else None
+    local_ports = parameters.local_ports if isinstance(parameters, NetworkParameters) else None
+    networks, host_names = host_resolver.split_hosts(remote_hosts or ())
+    networks += host_resolver.resolve_names_blocking(host_names)
+    port_ranges = [port_range(port) for port in local_ports or ()]
+    listening_pids = procfs.pids_listening_on_ports(port_ranges, iter_processes()) if port_ranges else frozenset()
+    listeners_radius = _radius_of_pids(listening_pids)
+    return _ENTIRE_NODE._replace(
+        pods=listeners_radius.pods, addresses=tuple(network for network in networks if network.prefixlen)
+    )
+
+
+def _interface_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    """Take the interface from the target's name, because it may have been derived from the routes."""
+    return _traffic_radius(name, parameters, node, name.rpartition(",")[2])
+
+
+_FINDER_BY_TARGET_KIND: Final[Mapping[str, RadiusFinder]] = {
+    "command": _command_radius,
+    "deployment": _controller_finder("deployments"),
+    "interface": _interface_radius,
+    "io": _cgroup_radius,
+    "network": _network_radius,
+    "node": _node_radius,
+    "path": _path_radius,
+    "process": _process_radius,
+    "processes": _selection_radius,
+    "replicaset": _controller_finder("replicasets"),
+    "statefulset": _controller_finder("statefulsets"),
+    "unit": _unit_radius,
+}
+
+
+def _radius_of_pids(pids: Iterable[int]) -> TargetBlastRadius:
+    """Return the radius of some processes and their descendants, which may die with them.
+
+    Descendants matter because a pod's containers are children of a container runtime process that is in no pod.
+    """
+    # A process without cgroups has exited.
+    uids = {pods.parse_pod_uid(groups) for pid in with_descendants(pids) if (groups := read_cgroup_file(pid))}
+    return TargetBlastRadius(node=None in uids, pods=frozenset(filter(None, uids)))
+
+
+def _selected_pids(parameters: Parameters, node: NodeContext) -> list[int]:
+    selection = parameters if isinstance(parameters, ProcessSelection) else ProcessSelection()
+    return [process.pid for process in selector.select(selection, (), node.pods)]
+
+
+def _all_pids() -> list[int]:
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def _cgroup_v2_path(pid: int) -> str:
+    """Return the path of a process's cgroup in the v2 hierarchy."""
+    lines = (read_cgroup_file(pid) or "").splitlines()
+    return next((line[3:] for line in lines if line.startswith("0::")), "/")
+
+
+def _netns_inodes(pids: Iterable[int]) -> set[int]:
+    """Return the inodes of the network namespaces of those processes that can be inspected."""
+    inodes = set()
+    for pid in pids:
+        try:
+            inodes.add(Path(f"/proc/{pid}/ns/net").stat().st_ino)
+        except OSError:  # The process has exited, or is a kernel thread.
+            continue
+    return inodes

@@ -1,0 +1,119 @@
+"""Drift detection: compares the undo journal with the faults that are really active.
+
+The active faults are read back from the kernel, the processes and the data plane.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.faults.base import Fault
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
+from raftchaos.faults.runtime.injection import Injection
+from raftchaos.model.api.faults import ObservedFault
+
+log = logging.getLogger(__name__)
+
+ObservedInjections = list[tuple[str, str]] | None
+"""The key and target of each active injection of a fault type, or None if they are unknown."""
+
+UNKNOWN_TYPE: Final = "?"
+
+
+async def take_inventory(
+    faults: Mapping[str, Fault],
+    injections_by_run: Mapping[str, Sequence[Injection]],
+    records: Iterable[UndoRecord],
+    effects: bool = True,
+    types: frozenset[str] | None = None,
+) -> tuple[ObservedFault, ...]:
+    """Return every fault that is active or should be, sorted by run, type and target.
+
+    Args:
+        injections_by_run: The injections that this main process has started.
+        records: The open records of the undo journal.
+        effects: Whether to include the effect counters.
+        types: The fault types to read back, or None for all.
+    """
+    names = sorted(faults if types is None else types & faults.keys())
+    observations = await asyncio.gather(*(_observe(faults[name]) for name in names))
+    observed = dict(zip(names, observations, strict=True))
+    unclaimed = {(name, key, target) for name, active in observed.items() for key, target in active or ()}
+    records = list(records)
+    counted = (
+        [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
+    )
+    effect_by_id = dict(zip(map(id, counted), await asyncio.gather(*map(_current_effect, counted)), strict=True))
+    inventory: list[ObservedFault] = []
+    for record in records:
+        injections = injections_by_run.get(record.run, ())
+        for injection in injections:
+            identity = (injection.fault.type, injection.key, injection.target)
+            status = _drift_status(
+                injection, identity in unclaimed, readable=observed.get(injection.fault.type) is not None
+            )
+            unclaimed.discard(identity)
+            inventory.append(
+                ObservedFault(
+                    record.run,
+                    injection.fault.type,
+                    injection.target,
+                    True,
+                    status,
+                    effect_by_id.get(id(injection), {}),
+                )
+            )
+        if not injections:
+            inventory += _claim_for_foreign_record(record, unclaimed)
+    inventory += [
+        ObservedFault(run_of_key(key), name, target, False, ObservedFault.LEFT_OVER) for name, key, target in unclaimed
+    ]
+    return tuple(sorted(inventory, key=lambda entry: (entry.run, entry.fault, entry.target)))
+
+
+def run_of_key(key: str) -> str:
+    """Return the run to which a key belongs, or the key itself if it does not have the form `<run>#<index>`."""
+    return key.partition("#")[0]
+
+
+def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[ObservedFault]:
+    """Claim the observed faults of a record that an earlier incarnation or another holder wrote."""
+    claimed = sorted(identity for identity in unclaimed if run_of_key(identity[1]) == record.run)
+    unclaimed.difference_update(claimed)
+    if not claimed:
+        return [ObservedFault(record.run, UNKNOWN_TYPE, "", True, ObservedFault.MISSING)]
+    return [ObservedFault(record.run, name, target, True, "") for name, _, target in claimed]
+
+
+def _drift_status(injection: Injection, is_observed: bool, *, readable: bool) -> str:
+    if not readable:
+        return ObservedFault.UNREADABLE
+    if injection.maybe_active == is_observed:
+        return "" if injection.maybe_active else ObservedFault.DORMANT
+    return ObservedFault.LEFT_OVER if is_observed else ObservedFault.MISSING
+
+
+async def _observe(fault: Fault) -> ObservedInjections:
+    try:
+        async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
+            with wrap_unexpected_errors(Refused, fault.type):
+                return await fault.observe()
+    except (RaftchaosError, TimeoutError) as error:
+        log.warning(
+            "could not read back where the fault %s is active: %s", fault.type, str(error) or "it took too long"
+        )
+        return None
+
+
+async def _current_effect(injection: Injection) -> dict[str, int]:
+    try:
+        async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
+            return await injection.current_effect()
+    except (RaftchaosError, TimeoutError):
+        return dict(injection.past_effect)

@@ -1,0 +1,476 @@
+"""Injects and reverts the runs of this node, using the undo journal as a write-ahead log.
+
+The order of an injection guarantees that the fault can always be reverted: take the journal's lock, check the lease,
+sync the undo record, inject, unlock. Any process that finds an open record may revert it. A record that is marked done
+is never reverted again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Final, Protocol
+
+from raftchaos import limits
+from raftchaos.clock import Clock
+from raftchaos.core import reasons
+from raftchaos.core.interfaces import RevertResult
+from raftchaos.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
+from raftchaos.faults import build_fault
+from raftchaos.faults.base import Fault, Host
+from raftchaos.faults.journal.async_store import AsyncUndoJournal
+from raftchaos.faults.journal.records import Effects
+from raftchaos.faults.kubernetes.authorization import build_authorizer
+from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
+from raftchaos.faults.runtime import counters
+from raftchaos.faults.runtime.drift import take_inventory
+from raftchaos.faults.runtime.error_guard import build_supported_faults, wrap_unexpected_errors
+from raftchaos.faults.runtime.injection import (
+    Injection,
+    build_undo_plan,
+    describe_missing_effect,
+    fault_seed,
+    inject_all,
+    report_dry_run,
+    report_targets,
+    revert_all,
+    run_kind,
+    total_effects,
+)
+from raftchaos.faults.runtime.monitor import ReplacementMonitor, find_ended_faults, track_targets, wait_for_recovery
+from raftchaos.faults.runtime.pulse import beats
+from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
+from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.faults import FAULTS
+from raftchaos.model.proxy_faults import INTERNAL_FAULTS
+from raftchaos.model.resolved import ResolvedStep
+from raftchaos.threads import run_blocking
+
+_CLOCK_POLL_SECONDS: Final = 0.5
+"""How often the clock is read while waiting for the next beat of a pulse."""
+
+log = logging.getLogger(__name__)
+
+
+class ReaperState(Protocol):
+    """The executor's view of the reaper."""
+
+    @property
+    def running(self) -> bool:
+        """Whether a reaper is watching this main process."""
+        ...
+
+    @property
+    def lease_end(self) -> float:
+        """The end of the lease as the reaper has confirmed it."""
+        ...
+
+
+class FaultExecutor:
+    """The implementation of `raftchaos.core.interfaces.RunExecutor`.
+
+    Raises `DataCorrupt` if the undo journal is damaged.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        *,
+        node: str,
+        clock: Clock,
+        reaper: ReaperState,
+        proxies: Callable[[], Iterable[str]],
+        faults: Mapping[str, Fault] | None = None,
+    ) -> None:
+        """Create the executor and test which faults this machine supports, which may take a few tenths of a second.
+
+        Args:
+            proxies: Returns the current names of the node's proxies.
+            faults: Replaces the faults of the catalog, by type.
+        """
+        self._node = node
+        self._clock = clock
+        self._reaper = reaper
+        self._proxy = host.proxy
+        self._meter = host.meter
+        types = (*FAULTS, *INTERNAL_FAULTS)
+        if faults is None:
+            supported, unsupported = build_supported_faults(types, partial(build_fault, host))
+        else:
+            supported, unsupported = build_supported_faults(faults, faults.__getitem__)
+        self._faults = supported
+        self.unsupported = unsupported
+        """The reason for each fault type that this machine cannot inject."""
+        self._journal = AsyncUndoJournal(host.data_dir, clock)
+        host.inherited_fds[:] = [self._journal.lock_fd]
+        self._leftover_runs = self._journal.leftover_runs
+        self._resolver = TargetResolver(node, host.proxy, proxies, build_authorizer(host.kubernetes_node))
+        self._injections: dict[str, tuple[Injection, ...]] = {}
+        self._effects: dict[str, Effects] = {}
+        self._forgotten: set[str] = set()
+        self._replacements = ReplacementMonitor(self.resolve, self._report_early_end)
+        self._pod_watcher = PodWatcher(clock)
+        self._run_tasks: dict[str, list[asyncio.Task[None]]] = {}
+        self._early_ends: dict[str, str] = {}
+        self._task_group: asyncio.TaskGroup | None = None
+        self._lease_renewed = asyncio.Event()
+        self._has_injections = asyncio.Event()  # The monitors sleep while this is clear.
+        self.on_trouble: Callable[[], None] = lambda: None
+        """Called when a run has ended early, or another process has written to the undo journal."""
+        self._journal.on_change = lambda: self.on_trouble()
+
+    # ---- queries
+
+    @property
+    def types(self) -> tuple[str, ...]:
+        """The fault types that this node can inject: its capabilities."""
+        return tuple(sorted(self._faults))
+
+    @property
+    def clean(self) -> bool:
+        """Whether the reaper is running and has reverted all faults of the peer's earlier incarnations."""
+        if self._leftover_runs and self._reaper.running:
+            self._leftover_runs &= self.unfinished_runs()
+        return self._reaper.running and not self._leftover_runs
+
+    @property
+    def ready(self) -> bool:
+        """Whether a fault may be injected now."""
+        return self.clean and self._reaper.lease_end > self._clock.boot() and self._proxy.ready
+
+    async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
+        """Return the sorted targets of a step on this node."""
+        targets_by_fault = await self._resolver.resolve(step, self._decode(step), report_targets)
+        return tuple(sorted({target for targets in targets_by_fault for target in targets}))
+
+    async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
+        """Describe what the faults of a step would do on this node, without injecting them."""
+        phrases_by_fault = await self._resolver.resolve(step, self._decode(step), report_dry_run)
+        return tuple(phrase for phrases in phrases_by_fault for phrase in phrases)
+
+    def _decode(self, step: ResolvedStep) -> list[DecodedFault]:
+        """Look up the faults of a step and decode their parameters. From here on, only typed values are passed."""
+        decoded = []
+        for fault_spec in step.faults:
+            fault = self.fault(fault_spec.type)
+            with wrap_unexpected_errors(Refused, fault.type):
+                decoded.append(DecodedFault(fault, fault.decode(fault_spec.parameters)))
+        return decoded
+
+    def injections(self, run: str) -> tuple[tuple[str, str], ...]:
+        """Return the fault type and target of each injection of a run that was started and not forgotten."""
+        return tuple((injection.fault.type, injection.target) for injection in self._injections.get(run, ()))
+
+    def describe_ineffective_faults(self, run: str) -> str | None:
+        """Describe a fault of a reverted run that had no effect, or return None if all had one."""
+        return describe_missing_effect(self._injections.get(run, ()), self._effects.get(run, ()))
+
+    def reverted_runs(self) -> dict[str, Effects]:
+        """Return the effects of each run that is marked done."""
+        return self._journal.contents.reverted
+
+    def one_shot_outcomes(self) -> dict[str, bool]:
+        """Map one-shot runs to True if they ran, or to False if the peer died before it recorded the outcome."""
+        return self._journal.contents.one_shot_confirmed
+
+    def early_end_reasons(self) -> Mapping[str, str]:
+        """Return the runs that ended early, each with the reason."""
+        return self._early_ends
+
+    def unfinished_runs(self) -> frozenset[str]:
+        """Return the runs whose undo record is open."""
+        return frozenset(self._journal.contents.unfinished)
+
+    # ---- background tasks
+
+    async def run(self) -> None:
+        """Renew deadlines, drive pulses and monitor active faults, until canceled."""
+        async with asyncio.TaskGroup() as group:
+            self._task_group = group
+            group.create_task(self._watch_faults())
+            group.create_task(self._replacements.watch(self._has_injections))
+            group.create_task(self._pod_watcher.watch(self._has_injections))
+            while True:
+                await self._lease_renewed.wait()
+                self._lease_renewed.clear()
+                await self._renew()
+
+    def on_renewed(self, end: float, epoch: int) -> None:
+        """Pass a renewal of the lease on to the active faults."""
+        self._lease_renewed.set()
+
+    def on_lapsed(self, epoch: int) -> None:
+        """Do nothing when the lease expires, because the agent then reverts all runs."""
+
+    async def _renew(self) -> None:
+        """Send the new end of the lease to the faults whose deadline is enforced outside the main process.
+
+        This does not take the undo journal's lock, which may be held for longer than a lease lasts. That is safe
+        because a renewal never revives a fault that has expired or was reverted.
+        """
+        active_faults = {
+            injection.fault.type: injection.fault
+            for injections in self._injections.values()
+            for injection in injections
+            if injection.maybe_active
+        }
+        lease_end = self._reaper.lease_end
+        for fault in [fault for fault in active_faults.values() if fault.holds_deadline]:
+            try:
+                async with asyncio.timeout(limits.INJECT_TIMEOUT):
+                    with wrap_unexpected_errors(InjectionFailed, fault.type):
+                        if self._clock.boot() < lease_end:
+                            await fault.renew(lease_end)
+            except (RaftchaosError, TimeoutError) as error:  # The next renewal will retry.
+                log.warning("could not renew the fault %s: %s", fault.type, str(error) or "it took too long")
+
+    async def _watch_faults(self) -> None:
+        """Report faults that ended before their run did, so that the agent ends the run."""
+        while await self._has_injections.wait():
+            await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
+            if not self._injections:
+                self._has_injections.clear()
+            for run, problem in (await find_ended_faults(self._injections)).items():
+                if not await self._replacements.awaits_replacement_pod(run):
+                    self._report_early_end(run, problem)
+
+    def _report_early_end(self, run: str, problem: str) -> None:
+        if run not in self._early_ends:
+            self._early_ends[run] = problem
+            self.on_trouble()
+
+    async def inventory(
+        self, *, effects: bool = True, types: frozenset[str] | None = None
+    ) -> tuple[ObservedFault, ...]:
+        """Read back the active faults of the given types (default: all), and compare them with the undo journal."""
+        return await take_inventory(
+            self._faults, self._injections, self._journal.contents.unfinished.values(), effects, types
+        )
+
+    # ---- injecting
+
+    async def start(
+        self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int, permit: Callable[[], float]
+    ) -> None:
+        """Write the undo record of a run and inject its faults. See `RunExecutor.start`."""
+        epoch = self._journal.epoch
+        injections = await self._plan_injections(run, step, targets, seed)
+        tracked_targets = (
+            await run_blocking(track_targets, run, step, injections, step.pods_on(self._node))
+            if step.retarget
+            else None
+        )
+        try:
+            async with self._journal.locked():
+                self._check(epoch)
+                permit()
+                if run in self._journal.contents.records:
+                    raise Conflict(f"the run {run} was started before; a run is started once")
+                self._injections[run] = injections
+                self._has_injections.set()
+                await self._journal.record_open(run, run_kind(injections), build_undo_plan(injections))
+                lease_end = permit()  # Check again, because the write may have been slow.
+                self._check(epoch)
+                problem = await self._inject(
+                    [injection for injection in injections if injection.first_beat.delay == 0], lease_end, permit
+                )
+        except Refused:
+            if self._injections.pop(run, None) is not None:
+                with contextlib.suppress(RaftchaosError):  # The journal writes the mark later.
+                    await self._journal.mark_done(run, ())
+            raise
+        if problem:
+            await self.revert(run)
+            raise InjectionFailed(problem)
+        if tracked_targets is not None:
+            self._replacements.runs[run] = tracked_targets
+        self._pod_watcher.begin(run, injections, step.pods_on(self._node))
+        self._start_run_tasks(run, injections, permit)
+
+    async def record_unmanaged(self, run: str, injections: tuple[Injection, ...], holder: str) -> None:
+        """Write an undo record that is valid while the process `holder` lives, regardless of the node's lease.
+
+        The caller injects the faults itself, and ends them with `revert`.
+        """
+        async with self._journal.exclusive_writer():
+            # This comes first, because a write that fails may still have stored the record.
+            self._injections[run] = injections
+            self._has_injections.set()
+            await self._journal.record_open(run, run_kind(injections), build_undo_plan(injections), holder)
+
+    async def _plan_injections(
+        self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int
+    ) -> tuple[Injection, ...]:
+        try:
+            faults = self._decode(step)
+            current_targets = await self._resolver.resolve(step, faults, report_targets)
+        except Refused as error:  # To the caller, `Refused` would mean "retry later".
+            raise InjectionFailed(str(error)) from error
+        except ApiServerFailed as error:  # This failure is temporary, so the run may be retried.
+            raise Refused(str(error)) from error
+        injections = [
+            self._create_injection(run, step, index, faults[index], target, seed)
+            for index, fault_targets in enumerate(current_targets)
+            for target in fault_targets
+            if target in targets
+        ]
+        gone = set(targets) - {injection.target for injection in injections}
+        # A process may have exited since the grant. That is tolerated as long as some target remains.
+        missing = sorted(target for target in gone if not injections or not target.startswith("process:"))
+        if missing or not injections:
+            raise NotFound(f"the run {run} was granted {', '.join(missing) or 'no target'}, which is no longer here")
+        return tuple(injections)
+
+    def _create_injection(
+        self, run: str, step: ResolvedStep, index: int, decoded: DecodedFault, target: str, seed: int
+    ) -> Injection:
+        injection = Injection(
+            index, decoded.fault, target, decoded.parameters, f"{run}#{index}", fault_seed(seed, step.name, index)
+        )
+        injection.permission_check = partial(self._resolver.check, step)
+        if not injection.fault.pulses_itself:
+            common = step.faults[index].common
+            injection.beats = beats(common.pulse or common.every, injection.seed)
+        if injection.beats is not None:
+            injection.first_beat = next(injection.beats)
+        return injection
+
+    def _check(self, epoch: int) -> None:
+        """Raise `Refused` unless the node is ready and no other process has reverted records since `epoch`."""
+        if not self.ready:
+            raise Refused("the reaper or the proxy process of this node is not ready")
+        if self._journal.epoch != epoch:
+            raise Refused("the lease has ended meanwhile: the reaper has reverted what was open")
+
+    async def _inject(
+        self, injections: Sequence[Injection], lease_end: float, permit: Callable[[], float]
+    ) -> str | None:
+        timeout = min(limits.INJECT_TIMEOUT, max(lease_end - self._clock.boot(), 0.0))
+        return await inject_all(injections, lease_end, timeout, permit)
+
+    # ---- pulses and one-shot faults
+
+    def _start_run_tasks(self, run: str, injections: Sequence[Injection], permit: Callable[[], float]) -> None:
+        coroutines = [self._pulse(run, injection, permit) for injection in injections if injection.beats is not None]
+        if not coroutines and run_kind(injections) == "oneShot":
+            coroutines = [self._wait_for_recovery(run, injections)]
+        if coroutines:
+            assert self._task_group is not None, "`run` follows what was started"
+            self._run_tasks[run] = [self._task_group.create_task(coroutine) for coroutine in coroutines]
+
+    async def _wait_for_recovery(self, run: str, injections: Sequence[Injection]) -> None:
+        """End a one-shot run once the targets that it terminated are serving again."""
+        await wait_for_recovery(injections, self._clock)
+        self._report_early_end(run, reasons.TARGET_RECOVERED)
+
+    async def _pulse(self, run: str, injection: Injection, permit: Callable[[], float]) -> None:
+        """Inject and revert a fault according to its beats, until canceled or until either fails."""
+        assert injection.beats is not None
+        beat = injection.first_beat
+        due = self._clock.boot() + injection.first_beat.delay
+        while True:
+            await self._sleep_until(due)
+            problem = None if injection.maybe_active else await self._inject_beat(run, injection, permit)
+            due = max(due, self._clock.boot()) + beat.duration
+            await self._sleep_until(due)
+            problem = problem or await revert_all([injection])
+            if problem:
+                self._report_early_end(run, problem)
+                return
+            await self._journal.save_past_effects(run, total_effects(self._injections[run]))
+            beat = next(injection.beats)
+            due += beat.delay
+
+    async def _inject_beat(self, run: str, injection: Injection, permit: Callable[[], float]) -> str | None:
+        """Inject the next beat under the lock and the lease, or skip it if that is not currently permitted.
+
+        Returns a description of the failure, or None.
+        """
+        try:
+            if injection.permission_check is not None:
+                await injection.permission_check(injection.target, injection.parameters)
+        except RaftchaosError as error:
+            log.info("skipped a pulse of run=%s: %s", run, error)
+            return None
+        try:
+            async with self._journal.locked():
+                if run not in self.unfinished_runs() or not self.ready:
+                    return None
+                return await self._inject([injection], permit(), permit)
+        except Refused:
+            return None
+
+    async def _sleep_until(self, due: float) -> None:
+        """Sleep until `due` on the boot clock, in short steps because timers stop during a system suspend."""
+        while (remaining := due - self._clock.boot()) > 0:  # noqa: ASYNC110 - there is no event to wait for
+            await asyncio.sleep(min(remaining, _CLOCK_POLL_SECONDS))
+
+    async def _cancel_run_tasks(self, run: str) -> None:
+        tasks = self._run_tasks.pop(run, [])
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    # ---- reverting
+
+    async def revert(self, run: str) -> RevertResult:
+        """Revert the faults of a run and mark its undo record done. See `RunExecutor.revert`."""
+        injections = self._injections.get(run)
+        if injections is None:
+            return self._revert_result_from_journal(run)
+        self._replacements.runs.pop(run, None)
+        await self._cancel_run_tasks(run)
+        problem = await revert_all(injections)
+        for fault_type in {injection.fault.type for injection in injections if injection.maybe_active}:
+            self._meter.revert_failed(fault_type)
+        pod_counters = self._pod_watcher.end(run)
+        self._effects[run] = counters.max_per_fault(self._effects.get(run, (pod_counters,)), total_effects(injections))
+        problem = problem or await self._mark_done(run)
+        return RevertResult(problem is None, self._effects[run], problem or "")
+
+    def _revert_result_from_journal(self, run: str) -> RevertResult:
+        record = self._journal.contents.records.get(run)
+        if record is None or record.done:
+            return RevertResult(True, () if record is None else record.effects)
+        return RevertResult(False, (), "it was started by an earlier incarnation, whose faults the reaper reverts")
+
+    async def _mark_done(self, run: str) -> str | None:
+        try:
+            recorded = await self._journal.mark_done(run, self._effects[run])
+        except RaftchaosError as error:
+            return f"its revert could not be recorded: {error}"
+        self._effects[run] = counters.max_per_fault(
+            self._effects[run], recorded
+        )  # The reaper may have reverted the run first.
+        return None
+
+    async def forget(self, run: str) -> None:
+        """Discard the state of a run whose end the cluster has recorded."""
+        self._effects.pop(run, None)
+        self._early_ends.pop(run, None)
+        for injection in self._injections.pop(run, ()):
+            # If the process that held the state is gone, there is nothing left to discard.
+            with contextlib.suppress(RaftchaosError), wrap_unexpected_errors(Refused, injection.fault.type):
+                await injection.fault.forget(injection.key, injection.target)
+        self._forgotten.add(run)
+        with contextlib.suppress(RaftchaosError):  # The next call retries the compaction.
+            if await self._journal.compact(self._forgotten):
+                self._forgotten.clear()
+
+    def close(self) -> None:
+        """Close the undo journal, without waiting for target lookups in progress."""
+        self._resolver.close()
+        self._journal.close()
+
+    # ---- helpers
+
+    def fault(self, name: str) -> Fault:
+        """Return the fault of a type. Raises `NotFound` with the reason if this node cannot inject it."""
+        fault = self._faults.get(name)
+        if fault is None:
+            reason = self.unsupported.get(name) or f"it supports: {', '.join(self.types)}"
+            raise NotFound(f"this node cannot inject the fault {name}: {reason}")
+        return fault

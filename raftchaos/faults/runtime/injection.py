@@ -1,0 +1,202 @@
+"""Injections, and functions that inject or revert several of them concurrently.
+
+An injection is one fault of a run on one target.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from raftchaos import limits
+from raftchaos.core.answers import join_names
+from raftchaos.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
+from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
+from raftchaos.faults.journal.records import Effects, UndoStep
+from raftchaos.faults.runtime import counters
+from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
+from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
+from raftchaos.model.described import describe_missed_traffic, explain_no_effect
+from raftchaos.model.faults import FAULTS
+from raftchaos.model.parameters import TIMING_PARAMETERS, Parameters
+from raftchaos.model.resolved import MAX_SEED
+
+_PERMIT_POLL_SECONDS: Final = 0.1
+"""How often an injection in progress checks whether it was halted or canceled."""
+
+
+@dataclass(slots=True)
+class Injection:
+    """A single fault of a run on a single target, with its current state."""
+
+    index: int
+    """The position of the fault in its step."""
+    fault: Fault
+    target: str
+    parameters: Parameters
+    key: str
+    seed: int
+    beats: Iterator[Beat] | None = None
+    """The schedule by which the executor toggles the fault. None if it stays active or toggles itself."""
+    first_beat: Beat = IMMEDIATE_BEAT
+    maybe_active: bool = False
+    """Whether the fault may be active. For a one-shot fault: it ran, and its counters were not yet read."""
+    confirmed_active: bool = False
+    """Whether the injection has succeeded and no revert has begun."""
+    past_effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
+    """The effect counters up to the most recent revert."""
+    permission_check: PermissionCheck | None = None
+    """None if no permission is required."""
+
+    async def inject(self, lease_end: float) -> None:
+        """Inject the fault. If this raises `RaftchaosError`, the fault may nevertheless be active."""
+        self.maybe_active = True
+        CURRENT_PERMISSION_CHECK.set(self.permission_check)
+        with wrap_unexpected_errors(InjectionFailed, self.fault.type):
+            await self.fault.inject(self.key, self.target, self.parameters, self.seed, lease_end)
+        self.confirmed_active = True
+
+    async def revert(self) -> None:
+        """Revert the fault if it may be active. Raises `RaftchaosError` if it remains active."""
+        self.confirmed_active = False
+        if self.maybe_active:
+            with wrap_unexpected_errors(RevertFailed, self.fault.type):
+                counters.add(self.past_effect, await self.fault.revert(self.key, self.target))
+            self.maybe_active = False
+
+    async def current_effect(self) -> dict[str, int]:
+        """Return the effect counters so far, including those of earlier beats."""
+        total = dict(self.past_effect)
+        if self.maybe_active:
+            with wrap_unexpected_errors(Refused, self.fault.type):
+                counters.add(total, await self.fault.effects(self.key, self.target))
+        return total
+
+
+TargetReporter = Callable[[Fault, Parameters, tuple[str, ...]], tuple[str, ...]]
+"""Turns the resolved targets of a fault into the strings that the caller wants, before a step begins."""
+
+
+def report_targets(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the targets unchanged."""
+    return targets
+
+
+def report_dry_run(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
+    """Describe what a fault would do to its targets beyond its type and parameters. Raises `RaftchaosError`."""
+    phrases = [fault.dry_run(parameters, target) for target in targets]
+    description = join_names(list(filter(None, phrases)))
+    return (f"{fault.type} {description}",) if description else ()
+
+
+def run_kind(injections: Sequence[Injection]) -> str:
+    """Return `oneShot` if none of the injections can be reverted, and `continuous` otherwise."""
+    return "oneShot" if all(injection.fault.kind == "oneShot" for injection in injections) else "continuous"
+
+
+def build_undo_plan(injections: Sequence[Injection]) -> list[UndoStep]:
+    """Return the undo steps of all injections, in the order of injection."""
+    steps: list[UndoStep] = []
+    for number, injection in enumerate(injections):
+        with wrap_unexpected_errors(InjectionFailed, injection.fault.type):
+            steps += [
+                {**_complete_undo_step(step, injection), "use": number}
+                for step in injection.fault.undo_steps(injection.key, injection.target)
+            ]
+    return steps
+
+
+def _complete_undo_step(step: UndoStep, injection: Injection) -> UndoStep:
+    completed = {**step, "fault": injection.index}
+    if "parameters" in step:
+        completed["parameters"] = undo_parameters(injection.parameters)
+    return completed
+
+
+def undo_parameters(parameters: Parameters) -> dict[str, Any]:
+    """Encode parameters for an undo step: as plain data, which the reaper can read, and without the fault's timing."""
+    return {name: value for name, value in parameters.to_document().items() if name not in TIMING_PARAMETERS}
+
+
+def total_effects(injections: Sequence[Injection]) -> Effects:
+    """Return the counters of each fault of the step up to its last revert, summed over its targets."""
+    totals: list[dict[str, int]] = [{"touched": 0} for _ in range(max(injection.index for injection in injections) + 1)]
+    for injection in injections:
+        counters.add(totals[injection.index], injection.past_effect)
+    return tuple(totals)
+
+
+def describe_missing_effect(injections: Sequence[Injection], step_effects: Effects) -> str | None:
+    """Describe the first fault that had no effect or missed some traffic, or return None.
+
+    Args:
+        step_effects: The counters of each fault of the step.
+    """
+    for injection in injections:
+        if injection.index < len(step_effects) and not step_effects[injection.index].get("touched"):
+            return explain_no_effect(FAULTS.get(injection.fault.type), injection.target, step_effects[injection.index])
+    return next(filter(None, map(describe_missed_traffic, step_effects)), None)
+
+
+async def inject_all(
+    injections: Sequence[Injection], lease_end: float, timeout: float, permit: Callable[[], float]
+) -> str | None:
+    """Inject concurrently, and return a description of the failure, or None if all are active.
+
+    The injections are canceled after `timeout` seconds or as soon as `permit` raises `Refused`, so a halt does not wait
+    for a fault that hangs.
+    """
+    injecting = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
+    forbidden = asyncio.ensure_future(_wait_until_forbidden(permit))
+    futures: list[asyncio.Future[Any]] = [injecting, forbidden]
+    try:
+        await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+        if injecting.done():
+            return describe_failures(injections, injecting.result())
+        return forbidden.result() if forbidden.done() else f"the faults were not active within {timeout:.1f} s"
+    finally:
+        for future in futures:
+            future.cancel()
+        await asyncio.gather(*futures, return_exceptions=True)
+
+
+async def revert_all(injections: Sequence[Injection]) -> str | None:
+    """Revert concurrently, and return a description of the failure, or None if all are reverted."""
+    try:
+        async with asyncio.timeout(limits.REVERT_BUDGET):
+            return describe_failures(
+                injections,
+                await asyncio.gather(*(injection.revert() for injection in injections), return_exceptions=True),
+            )
+    except TimeoutError:
+        return f"the faults were not reverted within {limits.REVERT_BUDGET:g} s"
+
+
+def describe_failures(injections: Sequence[Injection], results: Sequence[Any]) -> str | None:
+    """Describe the `RaftchaosError`s among the results. Other exceptions, such as a cancellation, are raised."""
+    failures = []
+    for injection, result in zip(injections, results, strict=True):
+        if isinstance(result, RaftchaosError):
+            failures.append(f"{injection.fault.type} on {injection.target}: {result}")
+        elif isinstance(result, BaseException):
+            raise result
+    return "; ".join(failures) or None
+
+
+async def _wait_until_forbidden(permit: Callable[[], float]) -> str:
+    """Wait until `permit` raises `Refused`, and return the reason."""
+    while True:
+        await asyncio.sleep(_PERMIT_POLL_SECONDS)
+        try:
+            permit()
+        except Refused as error:
+            return f"aborted during the injection: {error}"
+
+
+def fault_seed(seed: int, step: str, index: int) -> int:
+    """Derive the seed of one fault of a step. All nodes and attempts get the same, and so sample alike."""
+    digest = hashlib.sha256(f"{seed}/{step}/{index}".encode()).digest()
+    return int.from_bytes(digest[:8], "big") & MAX_SEED

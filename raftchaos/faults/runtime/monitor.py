@@ -1,0 +1,199 @@
+"""Monitors active runs for events that end them before their duration is over.
+
+A fault can end without being reverted, for example if its stressor is killed or its rules are deleted. The run then
+fails.
+
+If a target exits and is replaced, `ReplacementMonitor` ends the run so that it can move to the new target.
+
+A one-shot run lasts until the targets that it terminated are serving again (`wait_for_recovery`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos import limits
+from raftchaos.clock import Clock
+from raftchaos.core import reasons
+from raftchaos.errors import NotFound, RaftchaosError, Refused
+from raftchaos.faults.base import EndedInjections, Fault
+from raftchaos.faults.process import pods
+from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
+from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
+from raftchaos.faults.runtime.injection import Injection
+from raftchaos.model.resolved import Pod, ResolvedStep
+from raftchaos.model.runs import AWAY_MS_COUNTER, RunId
+from raftchaos.threads import run_blocking
+
+log = logging.getLogger(__name__)
+
+
+async def find_ended_faults(injections_by_run: Mapping[str, Sequence[Injection]]) -> dict[str, str]:
+    """Return the reason for each run with a fault that ended by itself. Unresponsive faults are skipped."""
+    active = [
+        (run, injection)
+        for run, injections in injections_by_run.items()
+        for injection in injections
+        if injection.confirmed_active
+    ]
+    reason_by_run: dict[str, str] = {}
+
+    async def check_fault(fault: Fault) -> None:
+        ended = await _query_ended_injections(fault)
+        for run, injection in active:
+            reason = ended.get((injection.key, injection.target)) if injection.fault is fault else None
+            if reason and injection.confirmed_active:  # A revert may have begun during the query.
+                reason_by_run[run] = f"{fault.type} ended by itself during its run: {reason} ({injection.target})"
+
+    await asyncio.gather(*map(check_fault, {injection.fault.type: injection.fault for _, injection in active}.values()))
+    return reason_by_run
+
+
+async def _query_ended_injections(fault: Fault) -> EndedInjections:
+    try:
+        async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
+            with wrap_unexpected_errors(Refused, fault.type):
+                return await fault.ended_early()
+    except (RaftchaosError, TimeoutError) as error:
+        log.debug(
+            "could not check whether the fault %s is still active: %s", fault.type, str(error) or "it took too long"
+        )
+        return {}
+
+
+_PROCESS_TARGET_PREFIX: Final = "process:"
+
+
+class TrackedTargets(NamedTuple):
+    """The targets of a run that moves on to their replacements when they exit."""
+
+    step: ResolvedStep
+    targets: frozenset[str]
+    pods: Sequence[Pod]
+    """The targeted pods."""
+    processes: Sequence[ProcessStatus | None]
+    """The processes whose exit means that a target has ended. None stands for one that has already exited."""
+
+    def any_exited(self) -> bool:
+        """Return whether any target has exited."""
+        return any(tracked is None or not tracked.is_still_running() for tracked in self.processes)
+
+    def any_pod_left_node(self) -> bool:
+        """Return whether a pod has left this node, in which case the leader chooses its replacement."""
+        return any(not pods.runs_on_this_node(pod) for pod in self.pods)
+
+
+def track_targets(
+    run: str, step: ResolvedStep, injections: Sequence[Injection], target_pods: Sequence[Pod]
+) -> TrackedTargets | None:
+    """Return the targets to track during a run, or None if the run does not move to replacements.
+
+    A fault that terminates its targets on purpose never moves.
+    """
+    if (
+        not step.retarget
+        or any(fault.one_shot for fault in step.faults)
+        or any(injection.fault.ends_targets for injection in injections)
+    ):
+        return None
+    if RunId.parse(run).attempt > limits.MAX_RETARGETS:
+        return None
+    targets = frozenset(injection.target for injection in injections)
+    pids = [
+        int(target.removeprefix(_PROCESS_TARGET_PREFIX))
+        for target in targets
+        if target.startswith(_PROCESS_TARGET_PREFIX)
+    ]
+    for pod in target_pods:
+        with contextlib.suppress(NotFound):
+            pids.append(oldest_pid(pods.pod_pids(pod)))
+    return TrackedTargets(step, targets, target_pods, [read_process(pid) for pid in pids])
+
+
+class ReplacementMonitor:
+    """Detects that the targets of active runs have been replaced."""
+
+    def __init__(
+        self, resolve: Callable[[ResolvedStep], Awaitable[tuple[str, ...]]], end_run: Callable[[str, str], None]
+    ) -> None:
+        """Create a monitor.
+
+        Args:
+            resolve: Returns the current targets of a step.
+            end_run: Receives a run that has ended on this node, and the reason.
+        """
+        self._resolve = resolve
+        self._end_run = end_run
+        self.runs: dict[str, TrackedTargets] = {}
+
+    async def watch(self, has_injections: asyncio.Event) -> None:
+        """Poll for replaced targets while `has_injections` is set, until canceled. A poll may be slow."""
+        while await has_injections.wait():
+            await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
+            for run, targets in list(self.runs.items()):
+                # A revert may have begun during the check.
+                if await self._was_replaced(targets) and run in self.runs:
+                    self._end_run(run, reasons.REPLACED)
+
+    async def awaits_replacement_pod(self, run: str) -> bool:
+        """Return whether a run's pod has exited, so that the run moves on instead of failing with its fault."""
+        targets = self.runs.get(run)
+        return targets is not None and bool(targets.pods) and await run_blocking(targets.any_exited)
+
+    async def _was_replaced(self, tracked: TrackedTargets) -> bool:
+        """Return whether a target has exited and the run should move to its replacement."""
+        if not await run_blocking(tracked.any_exited):
+            return False
+        if await run_blocking(tracked.any_pod_left_node):
+            return True
+        try:
+            current_targets = await self._resolve(tracked.step)
+        except RaftchaosError:  # There is no replacement yet.
+            return False
+        return bool(tracked.pods) or not tracked.targets.issuperset(current_targets)
+
+
+_SURVIVAL_SECONDS: Final = 3.0
+"""A target that keeps serving for this long has survived the fault. A program may finish its work before it exits."""
+_MIN_POLL_SECONDS = 0.1
+_MAX_POLL_SECONDS = 1.0
+_POLL_FRACTION = 0.1
+"""The poll interval is this fraction of the elapsed time, within the two bounds above."""
+
+
+async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> None:
+    """Wait until all targets of the injections, or their replacements, are serving as before.
+
+    The counter `away_ms` of each fault records how long its slowest target has been down.
+    """
+    started_at = clock.boot()
+    injection_by_fault = {injection.index: injection for injection in injections}
+    await asyncio.gather(
+        *(_wait_for_fault_recovery(injection, clock, started_at) for injection in injection_by_fault.values())
+    )
+
+
+async def _wait_for_fault_recovery(injection: Injection, clock: Clock, started_at: float) -> None:
+    while True:
+        is_down = await _has_targets_down(injection)
+        elapsed = clock.boot() - started_at
+        if is_down or AWAY_MS_COUNTER in injection.past_effect:
+            injection.past_effect[AWAY_MS_COUNTER] = int(1000 * elapsed)
+        if not is_down and (AWAY_MS_COUNTER in injection.past_effect or elapsed >= _SURVIVAL_SECONDS):
+            return
+        await asyncio.sleep(min(max(_POLL_FRACTION * elapsed, _MIN_POLL_SECONDS), _MAX_POLL_SECONDS))
+
+
+async def _has_targets_down(injection: Injection) -> bool:
+    """Return whether a target of the fault is down. A target whose state is unknown counts as down."""
+    try:
+        async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
+            with wrap_unexpected_errors(Refused, injection.fault.type):
+                return await injection.fault.has_targets_down(injection.key)
+    except (RaftchaosError, TimeoutError) as error:
+        log.debug("could not check whether %s is back: %s", injection.target, str(error) or "it took too long")
+        return True

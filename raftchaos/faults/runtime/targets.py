@@ -1,0 +1,108 @@
+"""Resolves the targets of a step on this node, and checks the permission to affect each of them.
+
+This happens for a dry run, before a run is granted, and again at injection. It is the only caller of `Fault.resolve`,
+so no fault can bypass the permission check.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple, TypeVar
+
+from raftchaos import limits
+from raftchaos.core.interfaces import ProxyControl
+from raftchaos.errors import NotFound, Refused
+from raftchaos.faults.base import Fault, NodeContext
+from raftchaos.faults.proxy.managed import find_tls_passthrough_proxies
+from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
+from raftchaos.faults.runtime.injection import TargetReporter
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.resolved import ResolvedStep
+
+T = TypeVar("T")
+
+Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
+"""Checks that a fault of a step may affect a target.
+
+It raises `Refused` if that is forbidden, and `ApiServerFailed` if the answer is currently unknown.
+"""
+
+
+class DecodedFault(NamedTuple):
+    """A fault of a step: its implementation on this node, and its typed parameters."""
+
+    fault: Fault
+    parameters: Parameters
+
+
+class TargetResolver:
+    """Resolves targets on one node, in threads of its own so that a hung lookup cannot delay a revert."""
+
+    def __init__(
+        self, node: str, proxy: ProxyControl, proxies: Callable[[], Iterable[str]], permission: Authorizer | None
+    ) -> None:
+        """Create a resolver.
+
+        Args:
+            proxies: Returns the current names of the node's proxies.
+            permission: Checks each target. If it is None, every target is allowed.
+        """
+        self._node = node
+        self._proxy = proxy
+        self._proxy_names = proxies
+        self._authorize: Authorizer = permission or (lambda *_: None)
+        self._threads = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "looking")
+
+    async def resolve(
+        self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter
+    ) -> list[tuple[str, ...]]:
+        """Resolve and authorize the targets of each fault of a step, and return what `report` makes of them.
+
+        The work runs in a thread, because /proc, the kernel or a container runtime may be slow.
+        """
+        passthrough_proxies = await find_tls_passthrough_proxies(self._proxy, [fault for fault, _ in faults])
+        pods = step.pods_on(self._node)
+        if step.pods and not pods:
+            raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
+        node = NodeContext(self._node, tuple(sorted(self._proxy_names())), step.disarm, passthrough_proxies, pods)
+
+        def resolve_all() -> list[tuple[str, ...]]:
+            return [
+                ()
+                if step.is_left_to_other_nodes(fault_spec, node.proxies)
+                else self._resolve_fault(fault, parameters, node, step, report)
+                for (fault, parameters), fault_spec in zip(faults, step.faults, strict=True)
+            ]
+
+        return await self._run_in_thread(resolve_all, step)
+
+    def _resolve_fault(
+        self, fault: Fault, parameters: Parameters, node: NodeContext, step: ResolvedStep, report: TargetReporter
+    ) -> tuple[str, ...]:
+        with wrap_unexpected_errors(Refused, fault.type):
+            targets = fault.resolve(parameters, node)
+            for target in targets:
+                self._authorize(target, parameters, node, step)
+            return report(fault, parameters, targets)
+
+    async def check(self, step: ResolvedStep, target: str, parameters: Parameters) -> None:
+        """Raise `RaftchaosError` unless the step may currently affect a target that is already known."""
+        node = NodeContext(self._node, (), pods=step.pods_on(self._node))
+        await self._run_in_thread(lambda: self._authorize(target, parameters, node, step), step)
+
+    async def _run_in_thread(self, work: Callable[[], T], step: ResolvedStep) -> T:
+        try:
+            async with asyncio.timeout(limits.TARGET_LOOKUP_TIMEOUT):
+                return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+        except TimeoutError:
+            raise Refused(
+                f"looking for the targets of the step {step.name!r} takes longer than "
+                f"{limits.TARGET_LOOKUP_TIMEOUT:g} s",
+                hint="check whether a file system or a container runtime of that node hangs",
+            ) from None
+
+    def close(self) -> None:
+        """Shut down without waiting for lookups in progress."""
+        self._threads.shutdown(wait=False, cancel_futures=True)

@@ -1,0 +1,261 @@
+"""The base class of the faults that run a stressor in a worker process.
+
+The main process starts the worker, sends it each new end of the lease, and stops it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import subprocess
+from abc import abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, Generic, TypeVar
+
+from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.process import pods, selector
+from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
+from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
+from raftchaos.model.faults import FaultType
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.resolved import Pod
+from raftchaos.subprocesses import starting
+from raftchaos.threads import run_blocking
+
+_GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is killed.
+
+P = TypeVar("P", bound=Parameters)
+_POLL_INTERVAL_SECONDS: Final = 0.02
+_WORKER_MODULE: Final = "raftchaos.faults.stress.worker"
+
+
+@dataclass(slots=True)
+class _StressorInjection:
+    """The state of one injection of a stressor."""
+
+    step: UndoStep
+    """The undo step that stops the stressor."""
+    container_process: ProcessStatus | None = None
+    """A process of the container in which the stressor runs, if the target is a pod."""
+    process: starting.Process | None = None
+    effect: dict[str, int] | None = None
+    """The final counters, once the stressor has been stopped."""
+
+    @property
+    def folder(self) -> Path:
+        """The directory of the progress file."""
+        return Path(self.step["folder"])
+
+    def stop(self) -> None:
+        """Run the undo step and store its result, even if the awaiting task is canceled. Raises `RevertFailed`."""
+        self.effect = {"touched": 0, **undo.stop_stressor(self.step)}
+
+
+def resource_target(resource_name: str, pod: Pod | None) -> str:
+    """Return the target name of a resource, such as the CPU, that exists once per node or pod."""
+    return resource_name if pod is None else selector.make_target_name(resource_name, f"pod={pod}")
+
+
+class StressorFault(CatalogueFault[P], Generic[P]):
+    """A fault that runs a stressor. Subclasses define its targets, its parameters and the files that it creates."""
+
+    holds_deadline = True
+
+    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
+        super().__init__(catalogue, parameters, host)
+        self._injections: dict[tuple[str, str], _StressorInjection] = {}
+        self._state_dir = host.data_dir / "faults"
+        self._container_processes: TargetCache[ProcessStatus | None] = TargetCache()
+
+    @abstractmethod
+    def stressor_parameters(self, parameters: P, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the parameters for the stressor. `files` is the result of `created_paths`."""
+
+    def resolve_targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
+        """Return the node's target, or one target per pod.
+
+        `check_target` is called under the limits of the node (with None) or of each pod. It checks the headroom there
+        and returns the target's name, or raises `Refused`.
+        """
+        if not node.pods:
+            return (check_target(None),)
+        names = []
+        for pod in node.pods:
+            container_process = read_process(oldest_pid(pods.pod_pids(pod)))
+            if container_process is None:  # Otherwise the peer's own cgroups would be measured.
+                raise NotFound(f"the pod {pod} has just ended", hint="submit the task again")
+            with cgroups.use_cgroups_of(container_process.pid):
+                if not cgroups.current_cgroup_dirs():
+                    raise Refused(f"found no control group of the pod {pod}", hint="start the peer with hostPID")
+                names.append(check_target(pod))
+            self._container_processes[names[-1]] = container_process
+        return tuple(sorted(names))
+
+    def limits_of(self, target: str) -> contextlib.AbstractContextManager[None]:
+        """Return a context in which headroom and limits are measured for the target's cgroups."""
+        container_process = self._container_processes.get(target)
+        return cgroups.use_cgroups_of(0 if container_process is None else container_process.pid)
+
+    def created_paths(self, target: str, token: str) -> list[str]:
+        """Return the files and directories that the stressor creates and the undo step removes."""
+        return []
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the step that kills the stressor's processes and removes its files, none of which exist yet."""
+        token = process_tree.make_token(self._host.owner, key, target)
+        container_process = self._container_processes.get(target)
+        cgroup = cgroups.stressor_cgroup_path(token) if container_process is None else None
+        step = {
+            "do": "resources.end",
+            "token": token,
+            "cgroup": cgroup or "",
+            "folder": str(self._state_dir / token),
+            "files": self.created_paths(target, token),
+        }
+        self._injections[key, target] = _StressorInjection(step, container_process)
+        return [step]
+
+    async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
+        """Start the worker and wait until its stressor is running."""
+        injection = self._injections[key, target]
+        injection.effect = None
+        try:
+            with self.limits_of(target):
+                stressor_parameters = self.stressor_parameters(parameters, target, list(injection.step["files"]))
+                container_cgroups = cgroups.current_cgroup_dirs() if injection.container_process is not None else []
+            # With `parents=True`, the umask would determine the mode of the outer directory.
+            for folder in (self._state_dir, injection.folder):
+                folder.mkdir(mode=0o700, exist_ok=True)
+            identity = {"type": self.type, "key": key, "target": target}
+            undo.append_private(injection.folder / "what", json.dumps(identity))
+            cgroups.create_cgroup(injection.step["cgroup"])
+            config = {
+                "load": self.type,
+                "parameters": stressor_parameters,
+                "deadline": lease_end,
+                "groups": container_cgroups,
+            }
+            injection.process = self._start_worker(injection, config)
+            await self._wait_until_running(injection)
+        except OSError as error:
+            raise InjectionFailed(f"the process of the load cannot be started: {error}") from None
+
+    def _start_worker(self, injection: _StressorInjection, config: dict[str, Any]) -> starting.Process:
+        """Start the worker and send it its configuration. Raises `OSError`.
+
+        This must run in the event loop's thread, because the worker is killed when the thread that started it ends.
+        """
+        process = starting.start(
+            starting.python_command("-m", _WORKER_MODULE),
+            starting.inherited_environment({process_tree.TOKEN_VARIABLE: injection.step["token"]}),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        process_config = {"parent": os.getpid(), "folder": injection.step["folder"], "cgroup": injection.step["cgroup"]}
+        process_config["beside"] = 0 if injection.container_process is None else injection.container_process.pid
+        _send_line(process, json.dumps({**config, **process_config}))
+        return process
+
+    async def _wait_until_running(self, injection: _StressorInjection) -> None:
+        assert injection.process is not None
+        while not (progress := progress_file.read_progress(injection.folder)).is_running:
+            exit_code = injection.process.poll()
+            if exit_code is not None:
+                problem = progress_file.read_progress(injection.folder).error or f"it ended with exit code {exit_code}"
+                raise InjectionFailed(f"the process of the load could not begin: {problem}")
+            if progress.error:
+                raise InjectionFailed(f"the process of the load could not begin: {progress.error}")
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Let the worker exit so that its counters are complete, then kill and remove whatever remains."""
+        injection = self._injections.get((key, target))
+        if injection is None:
+            return {"touched": 0}
+        if injection.effect is None:
+            if injection.process is not None:
+                await _stop_gracefully(injection.process)
+            await run_blocking(injection.stop)
+        if injection.process is not None:
+            await run_blocking(injection.process.wait)
+            injection.process = None
+        assert injection.effect is not None
+        return injection.effect
+
+    async def renew(self, lease_end: float) -> None:
+        """Send the new end of the lease to every worker."""
+        for injection in self._injections.values():
+            if injection.process is not None and injection.effect is None:
+                _send_line(injection.process, repr(lease_end))
+
+    async def ended_early(self) -> EndedInjections:
+        """Return the injections whose worker has exited or was killed, unless its container ended too."""
+        return {
+            key_and_target: progress_file.read_progress(injection.folder).error
+            or f"the process of the load ended with exit code {exit_code}"
+            for key_and_target, injection in self._injections.items()
+            if injection.effect is None
+            and injection.process is not None
+            and (exit_code := injection.process.poll()) is not None
+            if injection.container_process is None or injection.container_process.is_still_running()
+        }
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return the counters that the worker reported last."""
+        injection = self._injections.get((key, target))
+        if injection is None:
+            return {"touched": 0}
+        return (
+            dict(injection.effect)
+            if injection.effect is not None
+            else dict(progress_file.read_progress(injection.folder).effect)
+        )
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._injections.pop((key, target), None)
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        """Return the injections of this type that still have a process or file, even from before a restart."""
+        return await asyncio.to_thread(self._observe)
+
+    def _observe(self) -> list[tuple[str, str]]:
+        active = []
+        pids_by_token = process_tree.scan_stressors()
+        for identity_file in sorted(self._state_dir.glob("*/what")):
+            with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+                identity = json.loads(identity_file.read_text())
+                token = identity_file.parent.name
+                target = str(identity["target"])
+                if identity["type"] == self.type and (
+                    token in pids_by_token or any(os.path.exists(path) for path in self.created_paths(target, token))
+                ):
+                    active.append((str(identity["key"]), target))
+        return active
+
+
+async def _stop_gracefully(process: starting.Process) -> None:
+    """Close a worker's input and wait briefly for it to exit."""
+    assert process.stdin is not None
+    with contextlib.suppress(OSError):
+        process.stdin.close()
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + _GRACE_PERIOD_SECONDS
+    while process.poll() is None and loop.time() < deadline:  # noqa: ASYNC110 - the end of a process is no event of the loop
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _send_line(process: starting.Process, line: str) -> None:
+    """Send a line to a worker. Failures are ignored, because a worker without new deadlines exits by itself."""
+    assert process.stdin is not None
+    with contextlib.suppress(OSError, ValueError):
+        os.set_blocking(process.stdin.fileno(), False)
+        os.write(process.stdin.fileno(), line.encode() + b"\n")

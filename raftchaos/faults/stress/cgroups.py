@@ -1,0 +1,253 @@
+"""Find control groups (cgroups), create them for stressors, and limit their disk I/O.
+
+Where the machine allows it, each stressor gets its own cgroup, so that all of its processes can be killed at once.
+
+The *current* cgroups are those of this process or, within `use_cgroups_of`, those of a container. /proc/PID/cgroup
+gives their paths but not where these are mounted: a container may have its own cgroup mounted as the root, and a
+process in a cgroup namespace may see the host's mount. Every mount is therefore tried, and a directory counts only if
+it lists the process as a member.
+
+Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import time
+from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
+from pathlib import Path
+from typing import Final
+
+UNIFIED: Final = ""
+"""The controller name that selects the cgroup v2 hierarchy itself."""
+_CGROUP_OWNER_PID: Final[ContextVar[int]] = ContextVar("beside", default=0)
+_INIT_PROC_DIR: Final = "/proc/1"
+
+
+@contextlib.contextmanager
+def use_cgroups_of(pid: int) -> Iterator[None]:
+    """Make the cgroups of another process the current ones within this context. 0 means this process."""
+    reset_token = _CGROUP_OWNER_PID.set(pid)
+    try:
+        yield
+    finally:
+        _CGROUP_OWNER_PID.reset(reset_token)
+
+
+def uses_other_process() -> bool:
+    """Return whether the current cgroups are those of another process."""
+    return _CGROUP_OWNER_PID.get() != 0
+
+
+def current_cgroup_dirs() -> list[str]:
+    """Return the current cgroup's directory in each hierarchy. Joining all of them applies all limits."""
+    cgroup_text = Path(f"/proc/{_CGROUP_OWNER_PID.get() or 'self'}/cgroup").read_text()
+    ancestries = [cgroup_ancestry(line.split(":", 2)[1].partition(",")[0]) for line in cgroup_text.splitlines()]
+    return [str(ancestry[0]) for ancestry in ancestries if ancestry]
+
+
+def cgroup_ancestry(controller: str) -> tuple[Path, ...]:
+    """Return the directories of the current cgroup and its visible ancestors, innermost first.
+
+    `controller` is looked up in cgroup v1 first and then in v2. `UNIFIED` always selects v2. The result is empty if no
+    mount shows the cgroup.
+    """
+    other_pid = _CGROUP_OWNER_PID.get()
+    try:
+        cgroup_text = Path(f"/proc/{other_pid or 'self'}/cgroup").read_text()
+        mounts = Path("/proc/self/mountinfo").read_text()
+        ancestry = _find_ancestry(controller, cgroup_text, mounts, other_pid or os.getpid())
+        if other_pid and not ancestry:  # Inside a container, v1 shows only that container's cgroups.
+            mounts = Path(f"{_INIT_PROC_DIR}/mountinfo").read_text()
+            ancestry = _find_ancestry(controller, cgroup_text, mounts, other_pid, f"{_INIT_PROC_DIR}/root")
+    except OSError:
+        return ()
+    return ancestry
+
+
+def read_integer(path: Path) -> int | None:
+    """Return the integer in a file, or None if the file is missing or holds something else, such as "max"."""
+    try:
+        return int(path.read_text())
+    except (OSError, ValueError):
+        return None
+
+
+@functools.lru_cache(64)
+def _find_ancestry(controller: str, cgroup_text: str, mounts: str, pid: int, root_prefix: str = "") -> tuple[Path, ...]:
+    """Find a cgroup's ancestry in the mountinfo of a process whose root is visible at `root_prefix`."""
+    path_by_controller: dict[str, str] = {}
+    for line in cgroup_text.splitlines():
+        _, controllers, path = line.split(":", 2)
+        path_by_controller |= dict.fromkeys(controllers.split(","), path)
+    is_v1 = controller in path_by_controller and controller != UNIFIED
+    path = path_by_controller.get(controller if is_v1 else UNIFIED, "")
+    ancestries = []
+    for line in mounts.splitlines():
+        mount_fields, _, filesystem_fields = line.partition(" - ")
+        kind, _, options = filesystem_fields.split(" ")[:3]
+        if path and kind == ("cgroup" if is_v1 else "cgroup2") and (not is_v1 or controller in options.split(",")):
+            root, mount_point = (field.replace("\\040", " ") for field in mount_fields.split(" ")[3:5])
+            ancestries.append(_ancestry_in_mount(Path(root_prefix + mount_point), root, path, pid))
+    return max(ancestries, key=len, default=())  # Prefer the mount that shows the most ancestors.
+
+
+def _ancestry_in_mount(mount_point: Path, root: str, path: str, pid: int) -> tuple[Path, ...]:
+    for folder in _candidate_dirs(mount_point, root, path):
+        try:
+            is_member = str(pid) in (folder / "cgroup.procs").read_text().split()
+        except OSError:
+            continue
+        if is_member:
+            return (folder, *(parent for parent in folder.parents if parent.is_relative_to(mount_point)))
+    return ()
+
+
+def _candidate_dirs(mount_point: Path, root: str, path: str) -> Iterator[Path]:
+    """Yield the possible directories of a cgroup below a mount that shows the hierarchy from `root` down."""
+    if os.path.commonpath((root, path)) == root:
+        yield mount_point / os.path.relpath(path, root)
+    if root.startswith("/.."):  # The mount starts above this cgroup namespace, whose name is unknown.
+        yield from mount_point.glob("/".join("*" for _ in root.strip("/").split("/")) + path.rstrip("/"))
+    yield mount_point
+
+
+_CGROUP_PREFIX: Final = "raftchaos-"
+_REMOVE_TIMEOUT_SECONDS: Final = 0.3
+_POLL_INTERVAL_SECONDS: Final = 0.01
+
+
+def unified_mount_point() -> Path | None:
+    """Return the mount point of cgroup v2, even if v1 is mounted too, or None if there is none."""
+    with contextlib.suppress(OSError):
+        for line in Path("/proc/self/mounts").read_text().splitlines():
+            fields = line.split(" ")
+            if len(fields) > 2 and fields[2] == "cgroup2":
+                return Path(fields[1].replace("\\040", " "))
+    return None
+
+
+def stressor_cgroup_path(token: str) -> str | None:
+    """Return the path for a stressor's cgroup, or None if the peer may not create one.
+
+    The cgroup lies below the peer's, so the peer's limits apply to it too.
+    """
+    ancestry = cgroup_ancestry(UNIFIED)
+    return str(ancestry[0] / f"{_CGROUP_PREFIX}{token}") if ancestry and os.access(ancestry[0], os.W_OK) else None
+
+
+def create_cgroup(path: str) -> None:
+    """Create a cgroup if possible. Without one, the stressor runs in the peer's cgroup."""
+    if path:
+        with contextlib.suppress(OSError):
+            os.mkdir(path)
+
+
+def join_cgroup(path: str) -> None:
+    """Move the current process into a cgroup. Raises `OSError`."""
+    with open(f"{path}/cgroup.procs", "w") as file:
+        file.write("0")
+
+
+def kill_cgroup(path: str) -> None:
+    """Kill all processes in a cgroup. On older kernels this does nothing, and they are found by their token."""
+    if path:
+        with contextlib.suppress(OSError), open(f"{path}/cgroup.kill", "w") as file:
+            file.write("1")
+
+
+def remove_cgroup(path: str) -> None:
+    """Remove a cgroup once its killed processes have left it. Raises `OSError` if it does not become empty."""
+    deadline = time.monotonic() + _REMOVE_TIMEOUT_SECONDS
+    while path:
+        try:
+            os.rmdir(path)
+        except FileNotFoundError:
+            return
+        except OSError:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(_POLL_INTERVAL_SECONDS)
+        else:
+            return
+
+
+IO_LIMIT_KEYS: Final = ("rbps", "wbps", "riops", "wiops")
+NO_IO_LIMIT: Final = "max"
+_STAT_KEY_BY_LIMIT: Final = dict(zip(IO_LIMIT_KEYS, ("rbytes", "wbytes", "rios", "wios"), strict=True))
+_THROTTLE_SLICE_SECONDS: Final = 0.02  # It is five times as long for spinning disks.
+
+
+def disk_device(path: str) -> str:
+    """Return `MAJOR:MINOR` of the whole disk that holds a path, since a partition cannot be limited.
+
+    Raises:
+        OSError: The path does not exist.
+        ValueError: The path is not on a disk.
+    """
+    number = os.stat(path).st_dev
+    major = os.major(number)
+    minor = os.minor(number)
+    if major == 0:
+        major, minor = _backing_device(f"{major}:{minor}")
+    block = Path(f"/sys/dev/block/{major}:{minor}")
+    if not block.exists():
+        raise ValueError("it is not backed by a disk")
+    if (block / "partition").exists():
+        return (block.resolve().parent / "dev").read_text().strip()
+    return f"{major}:{minor}"
+
+
+def read_io_limits(cgroup: Path, device: str) -> dict[str, str]:
+    """Return a cgroup's limits for a disk, with "max" for those that are unset. Raises `OSError`."""
+    entry = _read_device_entry(cgroup / "io.max", device)
+    return {key: entry.get(key, NO_IO_LIMIT) for key in IO_LIMIT_KEYS}
+
+
+def write_io_limits(cgroup: Path, device: str, limits: Mapping[str, str | int]) -> None:
+    """Set the given limits and leave the others unchanged. Raises `OSError`."""
+    with open(cgroup / "io.max", "w") as file:
+        file.write(" ".join((device, *(f"{key}={value}" for key, value in limits.items()))))
+
+
+def read_io_stat(cgroup: Path, device: str) -> dict[str, int]:
+    """Return a cgroup's `rbytes`, `wbytes`, `rios` and `wios` counters for a disk. Raises `OSError`."""
+    entry = _read_device_entry(cgroup / "io.stat", device)
+    return {key: int(entry.get(key, 0)) for key in ("rbytes", "wbytes", "rios", "wios")}
+
+
+def io_since(cgroup: Path, device: str, before: Mapping[str, int]) -> dict[str, int]:
+    """Return the bytes read and written since the counters were at `before`. Raises `OSError`."""
+    current = read_io_stat(cgroup, device)
+    delta = {key: max(current[key] - int(before.get(key, 0)), 0) for key in ("rbytes", "wbytes")}
+    return {"read_bytes": delta["rbytes"], "written_bytes": delta["wbytes"]}
+
+
+def may_have_throttled(limits: Mapping[str, int], delta: Mapping[str, int]) -> bool:
+    """Return whether the limits may have slowed down I/O that was counted over half a second or more.
+
+    The kernel throttles in time slices, and does not delay I/O that fits into a single slice.
+    """
+    return any(delta[_STAT_KEY_BY_LIMIT[key]] > limit * _THROTTLE_SLICE_SECONDS for key, limit in limits.items())
+
+
+def _read_device_entry(path: Path, device: str) -> dict[str, str]:
+    for line in path.read_text().splitlines():
+        name, *pairs = line.split()
+        if name == device:
+            return dict(pair.split("=", 1) for pair in pairs if "=" in pair)
+    return {}
+
+
+def _backing_device(number: str) -> tuple[int, int]:
+    """Return the device behind a file system with an anonymous device number (btrfs). Raises `ValueError`."""
+    for line in Path("/proc/self/mountinfo").read_text().splitlines():
+        fields = line.split(" ")
+        source = fields[fields.index("-") + 2]
+        if fields[2] == number and source.startswith("/dev/") and os.path.exists(source):
+            device_number = os.stat(source).st_rdev
+            return os.major(device_number), os.minor(device_number)
+    raise ValueError("it is not on a disk (it is an in-memory or network file system)")

@@ -1,0 +1,47 @@
+"""The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
+
+Its parameters are defined in `raftchaos.model.faults.clock_offset`.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.process.selector import make_target_name as shortened
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.stress.base import StressorFault
+from raftchaos.model.faults.clock_offset import FAULT, ClockOffsetParameters
+from raftchaos.subprocesses.plugin_files import plugin_executable
+
+
+class ClockOffset(StressorFault[ClockOffsetParameters]):
+    """A fault that runs a command under libfaketime. Its target is `command:<file name>`."""
+
+    def unsupported_reason(self) -> str | None:
+        """Return why the fault is unsupported, if libfaketime or the plug-in directory is missing."""
+        library_problem = super().unsupported_reason()
+        plugins_problem = (
+            None if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
+        )
+        return "; ".join(problem for problem in (library_problem, plugins_problem) if problem) or None
+
+    def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the command as the target, provided that it exists and no other user can modify it."""
+        path = plugin_executable(self._host.plugins, parameters.command[0])
+        return (shortened("command", path.name),)
+
+    def stressor_parameters(self, parameters: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the command with its full path, the offset, and the path of libfaketime."""
+        path = plugin_executable(self._host.plugins, parameters.command[0])
+        return {
+            "command": [os.fspath(path), *parameters.command[1:]],
+            "offsetSeconds": parameters.offset_seconds,
+            "library": capabilities.faketime_library(),
+        }
+
+
+def make(host: Host) -> ClockOffset:
+    """Create the fault."""
+    return ClockOffset(FAULT, ClockOffsetParameters, host)

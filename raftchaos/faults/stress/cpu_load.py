@@ -1,0 +1,59 @@
+"""The `cpu_load` fault, which keeps CPUs busy.
+
+Its parameters are defined in `raftchaos.model.faults.cpu_load`.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+from typing import Any
+
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.stress import headroom
+from raftchaos.faults.stress.base import StressorFault, resource_target
+from raftchaos.model.faults.cpu_load import FAULT, CpuLoadParameters
+from raftchaos.model.resolved import Pod
+
+
+class CpuLoad(StressorFault[CpuLoadParameters]):
+    """A fault that consumes CPU time. Its target is `cpu` or `cpu:pod=<pod>`."""
+
+    def resolve(self, parameters: CpuLoadParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return one target for all of the machine's CPUs, or one per pod."""
+
+        def check_target(pod: Pod | None) -> str:
+            workers, _ = _plan_workers(parameters)
+            headroom.check_process_headroom(workers)
+            return resource_target("cpu", pod)
+
+        return self.resolve_targets(node, check_target)
+
+    def dry_run(self, parameters: CpuLoadParameters, target: str) -> str:
+        """Describe how much CPU time the fault would consume."""
+        with self.limits_of(target):
+            workers, percent = _plan_workers(parameters)
+        return f"keeps {workers} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
+
+    def stressor_parameters(self, parameters: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the number of busy processes and the percentage of time for which each is busy."""
+        workers, percent = _plan_workers(parameters)
+        return {"workers": workers, "percent": percent}
+
+
+def _plan_workers(parameters: CpuLoadParameters) -> tuple[int, float]:
+    """Return the number of busy processes and the percentage of time for which each is busy.
+
+    The default is one process per usable CPU. Under a cgroup quota, the load is capped at what the peer can spare.
+    """
+    usable_cpus, has_quota = headroom.cpu_headroom()
+    workers = parameters.workers or math.ceil(usable_cpus)
+    if has_quota:
+        workers = min(workers, math.ceil(usable_cpus))
+        return workers, min(parameters.percent, 100 * usable_cpus / workers)
+    return workers, parameters.percent
+
+
+def make(host: Host) -> CpuLoad:
+    """Create the fault."""
+    return CpuLoad(FAULT, CpuLoadParameters, host)

@@ -1,0 +1,115 @@
+"""The `disk_fill` fault, which fills a file system.
+
+Its parameters are defined in `raftchaos.model.faults.disk_fill`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any, Final
+
+from raftchaos import limits
+from raftchaos.errors import Refused
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.stress import filesystems
+from raftchaos.faults.stress.base import StressorFault
+from raftchaos.faults.stress.sizes import format_bytes
+from raftchaos.model.faults.disk_fill import FAULT, DiskFillParameters
+from raftchaos.model.safety import DISARM_HINT, SELF_HARM
+
+_DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
+
+_MIN_FILL_BYTES: Final = 1024 * 1024
+"""Filling less than this would have no noticeable effect."""
+_CRITICAL_PATHS: Final = {"/": "/", "/run": "/run", "/var/log": "/var/log", "/proc/self/fd/2": "this peer's log"}
+"""The paths, with their descriptions, where a full disk breaks logins, services or logging."""
+
+
+class DiskFill(StressorFault[DiskFillParameters]):
+    """A fault that takes up disk space. Its targets are `path:<directory>`."""
+
+    def resolve(self, parameters: DiskFillParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the directory as the target, with symbolic links resolved.
+
+        The fault is refused if there is no space to fill. It is also refused if the machine or this peer depends on the
+        file system, unless the experiment disarms the `selfHarm` check.
+        """
+        return self.resolve_targets(
+            node, lambda pod: self._check_target(parameters, filesystems.resolve_directory(parameters.path, pod), node)
+        )
+
+    def _check_target(self, parameters: DiskFillParameters, path: str, node: NodeContext) -> str:
+        critical_contents = list(self._critical_contents(path))
+        if critical_contents and SELF_HARM not in node.disarmed:
+            raise Refused(
+                f"the fault would take {format_bytes(max(self._fillable_bytes(parameters, path), 0))} of "
+                f"{filesystems.filesystem_of(path)}, "
+                f"which holds {', '.join(critical_contents)}",
+                hint=f"name another file system, or {DISARM_HINT}",
+            )
+        free = filesystems.free_bytes(path)
+        floor = self._floor_bytes(parameters, path)
+        if free - floor < _MIN_FILL_BYTES:
+            raise Refused(
+                f"{format_bytes(free)} are free on {filesystems.filesystem_of(path)}, "
+                f"of which {format_bytes(floor)} must stay free: nothing can "
+                "be filled",
+                hint="free some space, or name a file system with more free space",
+            )
+        if self._fillable_bytes(parameters, path) < _MIN_FILL_BYTES:
+            raise Refused(f"{path} is filled to {parameters.percent:g} % already", hint="use a higher percentage")
+        return filesystems.directory_target(path)
+
+    def dry_run(self, parameters: DiskFillParameters, target: str) -> str:
+        """Describe how much of which file system the fault would fill."""
+        path = filesystems.directory_of_target(target)
+        with self.limits_of(target):
+            fill_size = format_bytes(self._fillable_bytes(parameters, path))
+            free = format_bytes(filesystems.free_bytes(path))
+        return f"takes {fill_size} of {filesystems.filesystem_of(path)}, where {free} are free"
+
+    def created_paths(self, target: str, token: str) -> list[str]:
+        """Return the path of the file that takes up the space."""
+        return [f"{filesystems.directory_of_target(target)}/.raftchaos-fill-{token}"]
+
+    def stressor_parameters(self, parameters: DiskFillParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return how much to fill, how much to leave free, and whether to keep it free when others write."""
+        path = filesystems.directory_of_target(target)
+        maintains_floor = filesystems.filesystem_of(path).in_memory or any(self._critical_contents(path))
+        return {
+            "file": files[0],
+            "bytes": self._requested_bytes(parameters, path),
+            "floor": self._floor_bytes(parameters, path),
+            "kept": maintains_floor,
+        }
+
+    def _critical_contents(self, path: str) -> Iterator[str]:
+        """Yield descriptions of the critical paths that share a file system with `path`."""
+        for critical_path, description in {**_CRITICAL_PATHS, str(self._host.data_dir): "this peer's data"}.items():
+            with contextlib.suppress(OSError):
+                if filesystems.shares_free_space(path, critical_path):
+                    yield description
+
+    def _floor_bytes(self, parameters: DiskFillParameters, path: str) -> int:
+        """Return the bytes to leave free. The floor is higher where the machine or this peer needs to write."""
+        return max(
+            parameters.leave_free_bytes, 2 * limits.MIN_FREE_DISK_BYTES if any(self._critical_contents(path)) else 0
+        )
+
+    def _fillable_bytes(self, parameters: DiskFillParameters, path: str) -> int:
+        """Return the bytes that the fault would fill now."""
+        return min(
+            self._requested_bytes(parameters, path), filesystems.free_bytes(path) - self._floor_bytes(parameters, path)
+        )
+
+    def _requested_bytes(self, parameters: DiskFillParameters, path: str) -> int:
+        if parameters.percent is not None:
+            size = filesystems.usable_bytes(path)
+            return int(size * parameters.percent / 100) - (size - filesystems.free_bytes(path))
+        return parameters.bytes or _DEFAULT_FILL_BYTES
+
+
+def make(host: Host) -> DiskFill:
+    """Create the fault."""
+    return DiskFill(FAULT, DiskFillParameters, host)

@@ -1,0 +1,62 @@
+"""The `disk_io_load` fault, which keeps a disk busy.
+
+Its parameters are defined in `raftchaos.model.faults.disk_io_load`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftchaos import limits
+from raftchaos.errors import Refused
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.stress import filesystems, headroom
+from raftchaos.faults.stress.base import StressorFault
+from raftchaos.faults.stress.sizes import format_bytes
+from raftchaos.model.faults.disk_io_load import FAULT, DiskIoLoadParameters
+
+
+class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
+    """A fault that generates disk I/O. Its targets are `path:<directory>`."""
+
+    def resolve(self, parameters: DiskIoLoadParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the directory as the target. It must be on a disk that has space for the stressor's files."""
+        return self.resolve_targets(
+            node, lambda pod: self._check_target(parameters, filesystems.resolve_directory(parameters.path, pod))
+        )
+
+    def _check_target(self, parameters: DiskIoLoadParameters, path: str) -> str:
+        if filesystems.filesystem_of(path).in_memory:
+            raise Refused(f"{path} is in memory, not on a disk", hint="name a folder on the disk that is to be loaded")
+        needed = parameters.workers * limits.IO_STRESS_FILE_BYTES + 2 * limits.MIN_FREE_DISK_BYTES
+        if filesystems.free_bytes(path) < needed:
+            raise Refused(
+                f"{format_bytes(filesystems.free_bytes(path))} are free on {filesystems.filesystem_of(path)}, "
+                f"expected {format_bytes(needed)} for the files of "
+                f"{parameters.workers} workers and the reserve",
+                hint="free some space, or use fewer workers",
+            )
+        headroom.check_process_headroom(parameters.workers)
+        return filesystems.directory_target(path)
+
+    def dry_run(self, parameters: DiskIoLoadParameters, target: str) -> str:
+        """Describe which disk would be kept busy and how much space the files would take."""
+        path = filesystems.directory_of_target(target)
+        size = parameters.workers * limits.IO_STRESS_FILE_BYTES
+        return (
+            f"keeps {filesystems.filesystem_of(path)} busy, with files of {format_bytes(size)}, "
+            f"where {format_bytes(filesystems.free_bytes(path))} are free"
+        )
+
+    def created_paths(self, target: str, token: str) -> list[str]:
+        """Return the directory that holds the stressor's files."""
+        return [f"{filesystems.directory_of_target(target)}/.raftchaos-io-{token}"]
+
+    def stressor_parameters(self, parameters: DiskIoLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the stressor's directory and its number of processes."""
+        return {"folder": files[0], "workers": parameters.workers}
+
+
+def make(host: Host) -> DiskIoLoad:
+    """Create the fault."""
+    return DiskIoLoad(FAULT, DiskIoLoadParameters, host)

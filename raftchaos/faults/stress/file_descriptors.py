@@ -1,0 +1,212 @@
+"""The `file_descriptors` fault, which keeps processes from opening more files.
+
+It either lowers the RLIMIT_NOFILE of selected processes or uses up the host's descriptors. Its parameters are defined
+in `raftchaos.model.faults.file_descriptors`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+from dataclasses import dataclass
+from typing import Any, Final
+
+from raftchaos.errors import InjectionFailed, Refused
+from raftchaos.faults.base import EndedInjections, Host, NodeContext
+from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.process import selector
+from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
+from raftchaos.faults.stress import headroom, process_tree, undo
+from raftchaos.faults.stress.base import StressorFault
+from raftchaos.model.faults.file_descriptors import FAULT, FileDescriptorsParameters
+from raftchaos.threads import run_blocking
+
+_HOST_TARGET: Final = "descriptors"
+
+
+@dataclass(slots=True)
+class _LimitInjection:
+    """The state of one injection that lowers a process's limit."""
+
+    step: UndoStep
+    lowered_limit: int | None = None
+    """The soft limit that was set, or None if the limit was not lowered."""
+    touched: int = 0
+    """1 once the process has been seen without a free descriptor, otherwise 0."""
+
+    def poll(self) -> None:
+        """Record whether the process has run out of descriptors."""
+        if self.lowered_limit is not None and not self.touched:
+            with contextlib.suppress(OSError):  # The process is gone.
+                self.touched = int(undo.has_no_free_descriptor(self.step["pid"], self.lowered_limit))
+
+    def restore(self) -> None:
+        """Restore the limit. Raises `RevertFailed`."""
+        self.poll()
+        undo.restore_file_limit(self.step)
+
+
+class FileDescriptors(StressorFault[FileDescriptorsParameters]):
+    """A fault that exhausts file descriptors.
+
+    A `process:<pid>` target has its soft limit lowered. For the target `descriptors`, a stressor holds files open.
+    """
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(FAULT, FileDescriptorsParameters, host)
+        self._limit_injections: dict[tuple[str, str], _LimitInjection] = {}
+
+    def resolve(self, parameters: FileDescriptorsParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return the processes or the host as targets.
+
+        The fault is refused if this peer may not change a limit or cannot hold the requested number of files.
+        """
+        if parameters.count is not None:
+            max_count = headroom.open_file_headroom()
+            if parameters.count > max_count:
+                raise Refused(
+                    f"{parameters.count} descriptors were requested, but one process can hold only {max_count} without "
+                    "exhausting the machine's descriptors or memory",
+                    hint="raise LimitNOFILE= of the peer's systemd unit, or fs.file-max",
+                )
+            return (_HOST_TARGET,)
+        selected = selector.select(parameters, self._host.own_pids(), node.pods)
+        for proc in selected:
+            _read_file_limits(proc)
+        return tuple(sorted(f"process:{proc.pid}" for proc in selected))
+
+    def dry_run(self, parameters: FileDescriptorsParameters, target: str) -> str | None:
+        """Name the process that would be limited, since a pattern may match more than intended."""
+        return None if target == _HOST_TARGET else f"limits {selector.describe_process_target(target)}"
+
+    def stressor_parameters(
+        self, parameters: FileDescriptorsParameters, target: str, files: list[str]
+    ) -> dict[str, Any]:
+        """Return the number of files that the stressor holds open."""
+        return {"count": parameters.count}
+
+    def undo_steps(self, key: str, target: str) -> list[UndoStep]:
+        """Return the step that stops the stressor or restores the process's current soft limit."""
+        if target == _HOST_TARGET:
+            return super().undo_steps(key, target)
+        pid = int(target.partition(":")[2])
+        proc = read_process(pid)
+        lowered_limits_file = str(self._state_dir / f"{process_tree.make_token(self._host.owner, key, target)}-limits")
+        step: UndoStep = {"do": "resources.restore_files", "pid": pid, "lowered": lowered_limits_file}
+        if proc is None:
+            step |= {"start": 0, "session": 0, "soft": 0}
+        else:
+            step |= {"start": proc.start_ticks, "session": proc.session, "soft": _read_file_limits(proc)[0]}
+        self._limit_injections[key, target] = _LimitInjection(step)
+        return [step]
+
+    async def inject(
+        self, key: str, target: str, parameters: FileDescriptorsParameters, seed: int, lease_end: float
+    ) -> None:
+        """Start the stressor, or lower the limit so that only `leave` descriptors remain free.
+
+        A process that is gone does not count as touched.
+        """
+        limit = self._limit_injections.get((key, target))
+        if limit is None:
+            await super().inject(key, target, parameters, seed, lease_end)
+            return
+        pid = limit.step["pid"]
+        limit.lowered_limit = None
+        limit.touched = 0
+        with ProcessHandle(pid, limit.step["start"]) as handle:
+            if handle.read_info() is None:
+                return
+            try:
+                soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+                new_limit = limit_that_leaves(parameters.leave, open_descriptors(pid))
+                if new_limit >= soft:
+                    return
+                undo.record_lowered_limit(limit.step, new_limit)
+                resource.prlimit(pid, resource.RLIMIT_NOFILE, (new_limit, hard))
+            except ProcessLookupError:
+                return
+            except OSError as error:
+                raise InjectionFailed(f"the limit of process {pid} cannot be lowered: {error}") from None
+        limit.lowered_limit = new_limit
+        limit.poll()
+
+    async def revert(self, key: str, target: str) -> dict[str, int]:
+        """Stop the stressor or restore the limit."""
+        limit = self._limit_injections.get((key, target))
+        if limit is None:
+            return await super().revert(key, target)
+        await run_blocking(limit.restore)
+        return self._effect(limit)
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        """Return the stressor's counters, or whether the limit was lowered and reached."""
+        limit = self._limit_injections.get((key, target))
+        return await super().effects(key, target) if limit is None else self._effect(limit)
+
+    async def ended_early(self) -> EndedInjections:
+        """Return lost stressors. Also poll the limited processes, which may hit their limit only briefly."""
+        await run_blocking(lambda limited: [limit.poll() for limit in limited], list(self._limit_injections.values()))
+        return await super().ended_early()
+
+    async def forget(self, key: str, target: str) -> None:
+        """Discard the state of an injection."""
+        self._limit_injections.pop((key, target), None)
+        await super().forget(key, target)
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        """Return the injections whose stressor exists or whose process still has a lowered limit."""
+        active = await super().observe() or []
+        for (key, target), limit in self._limit_injections.items():
+            proc = read_process(limit.step["pid"])
+            if (
+                proc is not None
+                and proc.start_ticks == limit.step["start"]
+                and _read_file_limits(proc)[0] < limit.step["soft"]
+            ):
+                active.append((key, target))
+        return active
+
+    def _effect(self, limit: _LimitInjection) -> dict[str, int]:
+        return {"limited": int(limit.lowered_limit is not None), "touched": limit.touched}
+
+
+def open_descriptors(pid: int) -> frozenset[int]:
+    """Return the descriptor numbers that a process has open. Raises `OSError`."""
+    return frozenset(int(name) for name in os.listdir(f"/proc/{pid}/fd"))
+
+
+def limit_that_leaves(free: int, in_use: frozenset[int]) -> int:
+    """Return the soft limit that leaves `free` descriptors unused.
+
+    The limit bounds descriptor numbers rather than their count, and the numbers in use may have gaps.
+    """
+    number = 0
+    while free or number in in_use:
+        if number not in in_use:
+            free -= 1
+        number += 1
+    return number
+
+
+def _read_file_limits(proc: ProcessStatus) -> tuple[int, int]:
+    """Return a process's soft and hard limit on open files. Raises `Refused` if they cannot be changed."""
+    try:
+        os.listdir(f"/proc/{proc.pid}/fd")
+        return resource.prlimit(proc.pid, resource.RLIMIT_NOFILE)
+    except ProcessLookupError:
+        return 0, 0
+    except PermissionError:
+        raise Refused(
+            f"this peer may not limit process {proc}: it belongs to another user, and the peer lacks the capability "
+            "CAP_SYS_RESOURCE",
+            hint="start the peer as root, or with AmbientCapabilities=CAP_SYS_RESOURCE CAP_SYS_PTRACE",
+        ) from None
+    except OSError as error:
+        raise Refused(f"the limits of process {proc} cannot be read: {error}") from None
+
+
+def make(host: Host) -> FileDescriptors:
+    """Create the fault."""
+    return FileDescriptors(host)

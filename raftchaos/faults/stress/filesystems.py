@@ -1,0 +1,223 @@
+"""Inspect file systems as the programs under test see them.
+
+A path belongs to the file system that is currently mounted there. Free space is what a non-root user can use, within
+the directory's quota.
+
+A stressor writes only to a directory that has passed `check_writable`, and its target is `path:<directory>`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.errors import NotFound, Refused
+from raftchaos.faults.process import pods
+from raftchaos.faults.reaper.pid_watch import read_stat
+from raftchaos.faults.stress import headroom
+from raftchaos.model.resolved import Pod
+
+_IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
+_USAGE_COMPARISONS: Final = 3
+_STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`.
+
+
+@dataclass(frozen=True, slots=True)
+class FileSystem:
+    """A mounted file system."""
+
+    kind: str
+    """The kernel's name for the file system type, or an empty string if it is unknown."""
+    source: str
+    """The device, or the name that the file system reports instead."""
+    mount_point: str
+    in_memory: bool
+    """Whether files occupy memory, which is charged to the machine and to the writer's cgroup."""
+
+    def __str__(self) -> str:
+        return f"{self.source} ({self.kind}, mounted on {self.mount_point})"
+
+
+def filesystem_of(path: str) -> FileSystem:
+    """Return the file system that contains a path. Raises `OSError` if the path does not exist."""
+    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        lines = Path(f"/proc/self/fdinfo/{fd}").read_text().splitlines()
+    finally:
+        os.close(fd)
+    mount_id = next((line.split()[1] for line in lines if line.startswith("mnt_id:")), "")
+    for line in Path("/proc/self/mountinfo").read_text().splitlines():
+        if line.partition(" ")[0] == mount_id:
+            mount_fields, _, filesystem_fields = line.partition(" - ")
+            kind, source, options = filesystem_fields.split(" ")[:3]
+            upper_dirs = [option.partition("=")[2] for option in options.split(",") if option.startswith("upperdir=")]
+            in_memory = kind in _IN_MEMORY_TYPES or any(
+                os.path.exists(upper_dir) and filesystem_of(upper_dir).in_memory for upper_dir in upper_dirs
+            )
+            return FileSystem(kind, source, _unescape_mount_path(mount_fields.split(" ")[4]), in_memory)
+    return FileSystem("", "an unknown file system", path, False)
+
+
+def free_bytes(path: str) -> int:
+    """Return the bytes that a non-root user can still write. Raises `OSError`.
+
+    For an in-memory file system, the result is capped by the memory headroom. For one in a sparse image file, it is
+    capped by the space that the underlying disk can spare.
+    """
+    status = os.statvfs(path)
+    available = status.f_bavail * status.f_frsize
+    if filesystem_of(path).in_memory:
+        return min(available, max(headroom.memory_headroom(), 0))
+    image = _sparse_backing_file(path)
+    return min(available, max(free_bytes(image) - 2 * limits.MIN_FREE_DISK_BYTES, 0)) if image else available
+
+
+def _sparse_backing_file(path: str) -> str | None:
+    """Return the sparse image file behind a path's loop device, or None if there is none."""
+    device = os.stat(path).st_dev
+    with contextlib.suppress(OSError):  # The device is not a loop device, or its file is not visible here.
+        image = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file").read_text().strip()
+        status = os.stat(image)
+        return image if status.st_blocks * _STAT_BLOCK_BYTES < status.st_size else None
+    return None
+
+
+def usable_bytes(path: str) -> int:
+    """Return the used bytes plus those available to non-root users, as `df` does. Raises `OSError`."""
+    status = os.statvfs(path)
+    return (status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize
+
+
+def has_free_inode(path: str) -> bool:
+    """Return whether there is an inode left for a new file. Raises `OSError`."""
+    status = os.statvfs(path)
+    return not status.f_files or status.f_favail > 0
+
+
+def shares_free_space(path: str, other_path: str) -> bool:
+    """Return whether two paths draw on the same free space. Raises `OSError`.
+
+    This includes btrfs subvolumes, and a container's overlay on top of the other path's disk.
+    """
+    if os.stat(path).st_dev == os.stat(other_path).st_dev:
+        return True
+    first = filesystem_of(path)
+    second = filesystem_of(other_path)
+    if first.kind == second.kind == "btrfs":
+        return first.source == second.source
+    if "overlay" not in (first.kind, second.kind):
+        return False
+    # Compare several times, because other processes may write between the two readings.
+    return any(_usage_fingerprint(path) == _usage_fingerprint(other_path) for _ in range(_USAGE_COMPARISONS))
+
+
+def _usage_fingerprint(path: str) -> tuple[int, ...]:
+    status = os.statvfs(path)
+    return status.f_blocks, status.f_bfree, status.f_files, status.f_ffree
+
+
+def find_hidden_mount(path: str) -> str | None:
+    """Return a host mount point above `path` that is missing in this peer's mount namespace, or None.
+
+    The host's mounts are those of init, or else of the oldest readable ancestor of this process. In a container, which
+    has a different root, there is nothing to compare.
+    """
+    own_mounts = _read_mounts("self")
+    for pid in _ancestor_pids():
+        with contextlib.suppress(OSError):
+            host_mounts = _read_mounts(str(pid))
+            if own_mounts.get("/") is None or own_mounts["/"] != host_mounts.get("/"):
+                return None
+            host_mount_point = _deepest_mount_point(host_mounts, path)
+            own_mount_point = _deepest_mount_point(own_mounts, path)
+            return host_mount_point if len(host_mount_point) > len(own_mount_point) else None
+    return None
+
+
+def _read_mounts(pid: str) -> dict[str, tuple[str, str]]:
+    """Return the device and root directory of each mount point that a process sees. Raises `OSError`.
+
+    Any user may read a process's mountinfo, whereas /proc/1/root is closed to most.
+    """
+    lines = (line.split(" ") for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines())
+    return {_unescape_mount_path(fields[4]): (fields[2], fields[3]) for fields in lines}
+
+
+def _deepest_mount_point(mounts: Iterable[str], path: str) -> str:
+    """Return the deepest mount point that contains a path."""
+    return max((mount_point for mount_point in mounts if Path(path).is_relative_to(mount_point)), key=len, default="")
+
+
+def _unescape_mount_path(path: str) -> str:
+    return path.replace("\\040", " ")
+
+
+def _ancestor_pids() -> list[int]:
+    """Return the ancestors of this process, starting with the oldest."""
+    lineage = [os.getpid()]
+    while lineage[0] and (status := read_stat(lineage[0])) is not None:
+        lineage.insert(0, status.parent)
+    return lineage[1:]
+
+
+_TARGET_PREFIX: Final = "path:"
+_MAX_PATH_LENGTH: Final = 240
+"""The longest path that fits into a target name."""
+
+
+def resolve_directory(path: str, pod: Pod | None) -> str:
+    """Return a node's directory, or the one behind a pod's volume at `path`. Raises as `check_writable` does."""
+    return check_writable(path if pod is None else pods.volume_host_path(pod, path))
+
+
+def check_writable(path: str) -> str:
+    """Check that a stressor may write to a directory, and return its path without symbolic links.
+
+    Raises:
+        NotFound: The directory does not exist.
+        Refused: A stressor cannot or must not write there.
+    """
+    try:
+        real_path = os.path.realpath(path)
+    except OSError as error:  # For example /proc/1/root, which not every user may read.
+        raise Refused(f"{path} cannot be inspected: {error.strerror}", hint="name the folder itself") from None
+    if not os.path.isdir(real_path):
+        actual = "a file" if os.path.exists(real_path) else "nothing"
+        raise NotFound(f"found {actual} at {path}, expected a folder", hint="name a folder of this node")
+    if len(real_path) > _MAX_PATH_LENGTH:
+        raise Refused(f"the path {path} has {len(real_path)} characters, expected at most {_MAX_PATH_LENGTH}")
+    try:
+        flags = os.statvfs(real_path).f_flag
+        size = usable_bytes(real_path)
+    except OSError as error:
+        raise Refused(f"{path} cannot be inspected: {error.strerror}") from None
+    if flags & os.ST_RDONLY or size == 0:
+        raise Refused(f"the file system of {path} does not support creating files", hint="name a folder on a disk")
+    if not os.access(real_path, os.W_OK | os.X_OK):
+        raise Refused(
+            f"this peer may not write to {path}: it lacks the permission, or the capability CAP_DAC_OVERRIDE",
+            hint="start the peer as root, or make its user the owner of the folder",
+        )
+    if mount_point := find_hidden_mount(real_path):
+        raise Refused(
+            f"this peer does not see what is mounted on {mount_point}: it would use {filesystem_of(real_path)} instead",
+            hint="start the peer again: it has a mount namespace of its own, and that was mounted after its start",
+        )
+    if not has_free_inode(real_path):
+        raise Refused(f"{filesystem_of(real_path)} has no inode left for a file", hint="remove some files there")
+    return real_path
+
+
+def directory_target(path: str) -> str:
+    """Return the target name of a directory."""
+    return _TARGET_PREFIX + path
+
+
+def directory_of_target(name: str) -> str:
+    """Return the directory that a target name refers to."""
+    return name.removeprefix(_TARGET_PREFIX)

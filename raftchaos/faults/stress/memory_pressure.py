@@ -1,0 +1,72 @@
+"""The `memory_pressure` fault, which allocates memory and holds it.
+
+Its parameters are defined in `raftchaos.model.faults.memory_pressure`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftchaos.errors import Refused
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.stress import headroom
+from raftchaos.faults.stress.base import StressorFault, resource_target
+from raftchaos.faults.stress.sizes import format_bytes
+from raftchaos.faults.stress.stressors.memory import MIN_CHUNK_BYTES
+from raftchaos.model.faults.memory_pressure import FAULT, MemoryPressureParameters
+from raftchaos.model.resolved import Pod
+
+
+class MemoryPressure(StressorFault[MemoryPressureParameters]):
+    """A fault that consumes memory. Its target is `memory` or `memory:pod=<pod>`."""
+
+    def resolve(self, parameters: MemoryPressureParameters, node: NodeContext) -> tuple[str, ...]:
+        """Return one target for the machine or one per pod. A target without memory headroom is refused."""
+
+        def check_target(pod: Pod | None) -> str:
+            if headroom.memory_headroom() < 2 * MIN_CHUNK_BYTES:
+                location = f"on {node.name}" if pod is None else f"to the pod {pod}"
+                free = format_bytes(headroom.available_memory())
+                total = format_bytes(headroom.total_memory())
+                raise Refused(
+                    f"{free} of {total} of memory are available {location}, "
+                    f"of which {format_bytes(headroom.memory_floor())} must stay available: "
+                    "nothing can be allocated",
+                    hint="choose a node with more free memory, or give its container more",
+                )
+            return resource_target("memory", pod)
+
+        return self.resolve_targets(node, check_target)
+
+    def dry_run(self, parameters: MemoryPressureParameters, target: str) -> str:
+        """Describe how much memory the fault would hold, and how much there is."""
+        with self.limits_of(target):
+            size = min(self._requested_bytes(parameters), max(headroom.memory_headroom(), 0))
+            total = headroom.total_memory()
+            free = headroom.available_memory()
+        return (
+            f"holds {format_bytes(size)} of {format_bytes(total)} of memory, "
+            f"of which {format_bytes(free)} are available"
+        )
+
+    def stressor_parameters(
+        self, parameters: MemoryPressureParameters, target: str, files: list[str]
+    ) -> dict[str, Any]:
+        """Return how much to allocate, how much is promised, and how much to leave available.
+
+        A percentage is promised only to the extent that other processes leave the memory free.
+        """
+        size = self._requested_bytes(parameters)
+        promised = size if parameters.percent is None else min(size, headroom.memory_headroom())
+        return {"bytes": size, "asked": promised, "floor": headroom.memory_floor()}
+
+    def _requested_bytes(self, parameters: MemoryPressureParameters) -> int:
+        if parameters.bytes is not None:
+            return parameters.bytes
+        assert parameters.percent is not None
+        return max(int(headroom.total_memory() * parameters.percent / 100), 1)
+
+
+def make(host: Host) -> MemoryPressure:
+    """Create the fault."""
+    return MemoryPressure(FAULT, MemoryPressureParameters, host)

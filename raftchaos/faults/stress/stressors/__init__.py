@@ -1,0 +1,54 @@
+"""Stressors: the code that a worker process runs to consume a resource.
+
+The worker calls `start` once, `work` repeatedly, and finally `stop`. Parameters arrive already validated.
+
+- `cpu` and `disk_io` keep CPUs and disks busy, using the subprocesses of `workers`.
+- `memory`, `disk_space` and `descriptors` acquire a resource step by step, and always leave a reserve.
+- `faketime` runs a command with a shifted clock.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping
+from typing import Any, Final, Protocol
+
+STRESSORS: Final = {
+    "clock_offset": "raftchaos.faults.stress.stressors.faketime:FaketimeStressor",
+    "cpu_load": "raftchaos.faults.stress.stressors.cpu:CpuStressor",
+    "memory_pressure": "raftchaos.faults.stress.stressors.memory:MemoryStressor",
+    "disk_fill": "raftchaos.faults.stress.stressors.disk_space:DiskSpaceStressor",
+    "disk_io_load": "raftchaos.faults.stress.stressors.disk_io:DiskIoStressor",
+    "file_descriptors": "raftchaos.faults.stress.stressors.descriptors:DescriptorStressor",
+}
+
+
+class StressorError(Exception):
+    """A stressor cannot start or continue. The message gives the reason."""
+
+
+class Stressor(Protocol):
+    """The interface between a worker process and its stressor."""
+
+    def start(self) -> None:
+        """Start consuming the resource. Raises `StressorError` or `OSError`."""
+        ...
+
+    def work(self) -> float:
+        """Do a small step of work, and return the seconds to wait before the next step."""
+        ...
+
+    def stop(self) -> None:
+        """Release all resources."""
+        ...
+
+    def effect(self) -> dict[str, int]:
+        """Return the counters so far, which include `touched`."""
+        ...
+
+
+def make_stressor(name: str, parameters: Mapping[str, Any]) -> Stressor:
+    """Import and create the stressor for a fault type."""
+    module, _, class_name = STRESSORS[name].partition(":")
+    stressor: Stressor = getattr(importlib.import_module(module), class_name)(parameters)
+    return stressor

@@ -1,0 +1,56 @@
+"""The stressor that keeps CPUs busy for a percentage of the time, with stress-ng if it is installed."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+from raftchaos.faults.stress import process_tree
+from raftchaos.faults.stress.stressors.workers import SubprocessStressor
+
+_DUTY_CYCLE_SECONDS: Final = 0.05
+"""The length of one cycle of spinning and sleeping."""
+_SPINS_PER_CLOCK_CHECK: Final = 500
+
+
+class CpuStressor(SubprocessStressor):
+    """A stressor with `workers` processes that are each busy for `percent` of the time."""
+
+    def __init__(self, parameters: Mapping[str, Any]) -> None:
+        self._workers = int(parameters["workers"])
+        self._busy_fraction = float(parameters["percent"]) / 100
+        self._started_at = 0.0
+        self._requested_cpu_ms = 0
+
+    def start(self) -> None:
+        """Start the processes."""
+        self._started_at = time.monotonic()
+        percent = max(round(self._busy_fraction * 100), 1)
+        # stress-ng writes nothing here, but refuses to start without a writable temporary directory.
+        arguments = ["--temp-path", "/tmp", "--cpu", str(self._workers), "--cpu-load", str(percent)]
+        self.start_subprocesses(arguments, [self._burn] * self._workers)
+
+    def work(self) -> float:
+        """Update the CPU time that should have been used by now, and check the processes."""
+        self._requested_cpu_ms = int((time.monotonic() - self._started_at) * 1000 * self._workers * self._busy_fraction)
+        return super().work()
+
+    def effect(self) -> dict[str, int]:
+        """Return the requested and the consumed CPU time in milliseconds. `touched` is in seconds."""
+        consumed_ms = process_tree.descendants_cpu_ms()
+        return {"asked": self._requested_cpu_ms, "reached": consumed_ms, "touched": (consumed_ms + 999) // 1000}
+
+    def _burn(self) -> None:
+        while True:
+            cycle_start = time.monotonic()
+            cpu_time_at_start = time.process_time()
+            while (
+                time.process_time() - cpu_time_at_start < self._busy_fraction * _DUTY_CYCLE_SECONDS
+                and time.monotonic() - cycle_start < _DUTY_CYCLE_SECONDS
+            ):
+                for _ in range(_SPINS_PER_CLOCK_CHECK):
+                    pass
+            idle_seconds = cycle_start + _DUTY_CYCLE_SECONDS - time.monotonic()
+            if idle_seconds > 0 and self._busy_fraction < 1:
+                time.sleep(idle_seconds)

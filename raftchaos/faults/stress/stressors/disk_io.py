@@ -1,0 +1,53 @@
+"""The stressor that keeps a disk busy with synced writes and uncached reads, with stress-ng if it is installed."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Mapping
+from typing import Any, Final
+
+from raftchaos import limits
+from raftchaos.faults.stress import process_tree
+from raftchaos.faults.stress.stressors.workers import SubprocessStressor
+
+_BLOCK_BYTES: Final = 1024 * 1024
+_BLOCKS_PER_SYNC: Final = 4
+
+
+class DiskIoStressor(SubprocessStressor):
+    """A stressor with `workers` processes that write, sync and read files in the new directory `folder`.
+
+    The undo step removes the directory.
+    """
+
+    def __init__(self, parameters: Mapping[str, Any]) -> None:
+        self._workers = int(parameters["workers"])
+        self._folder = str(parameters["folder"])
+
+    def start(self) -> None:
+        """Create the directory and start the processes. An existing directory is an error, as it is not ours."""
+        os.mkdir(self._folder, 0o700)
+        size = str(limits.IO_STRESS_FILE_BYTES)
+        self.start_subprocesses(
+            ["--temp-path", self._folder, "--hdd", str(self._workers), "--hdd-bytes", size, "--hdd-opts", "fsync"],
+            [functools.partial(self._write_and_read_forever, worker_index) for worker_index in range(self._workers)],
+        )
+
+    def effect(self) -> dict[str, int]:
+        """Return the bytes that the processes have read from and written to the disk."""
+        read, written = process_tree.total_disk_bytes()
+        return {"read_bytes": read, "written_bytes": written, "touched": read + written}
+
+    def _write_and_read_forever(self, worker_index: int) -> None:
+        block = os.urandom(_BLOCK_BYTES)
+        fd = os.open(f"{self._folder}/{worker_index}", os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        while True:
+            for index in range(limits.IO_STRESS_FILE_BYTES // _BLOCK_BYTES):
+                os.pwrite(fd, block, index * _BLOCK_BYTES)
+                if index % _BLOCKS_PER_SYNC == 0:
+                    os.fdatasync(fd)
+            os.fdatasync(fd)
+            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+            for index in range(limits.IO_STRESS_FILE_BYTES // _BLOCK_BYTES):
+                os.pread(fd, _BLOCK_BYTES, index * _BLOCK_BYTES)

@@ -1,0 +1,84 @@
+"""The stressor that fills a file system with one large file, leaving a reserve free."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any, Final
+
+from raftchaos.faults.stress import filesystems
+from raftchaos.faults.stress.stressors import StressorError
+
+_MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
+_MIN_CHUNK_BYTES: Final = 64 * 1024
+_STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`, regardless of the file system's block size.
+_POLL_INTERVAL_SECONDS: Final = 0.2
+
+
+class DiskSpaceStressor:
+    """A stressor that grows the new file `file` to `bytes`, as long as `floor` bytes remain free.
+
+    Other processes may use up the floor, unless `kept` is true. In that case the file shrinks as they write.
+    """
+
+    def __init__(self, parameters: Mapping[str, Any]) -> None:
+        self._file = str(parameters["file"])
+        self._target_bytes = int(parameters["bytes"])
+        self._floor_bytes = int(parameters["floor"])
+        self._maintains_floor = bool(parameters["kept"])
+        self._chunk_bytes = _MAX_CHUNK_BYTES
+        self._fd = -1
+        self._held_bytes = 0
+        self._promised_bytes = 0
+        self._peak_bytes = 0
+        self._failure_reason = f"{self._floor_bytes} bytes must stay free"
+
+    def start(self) -> None:
+        """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""
+        self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+        self._promised_bytes = min(
+            self._target_bytes, filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
+        )
+        while not self._held_bytes and self.work() == 0:
+            pass  # A quota may allow less than a full chunk.
+        if not self._held_bytes:
+            raise StressorError(f"no space can be filled: {self._failure_reason}")
+
+    def work(self) -> float:
+        """Allocate another chunk if there is space, including space that other processes have freed."""
+        spare_bytes = filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
+        if spare_bytes < 0 and self._maintains_floor:
+            self._shrink(max(self._held_bytes + spare_bytes, 0))
+            return _POLL_INTERVAL_SECONDS
+        size = min(self._chunk_bytes, self._target_bytes - self._held_bytes, spare_bytes)
+        if size < _MIN_CHUNK_BYTES:
+            return _POLL_INTERVAL_SECONDS
+        try:
+            os.posix_fallocate(self._fd, self._held_bytes, size)
+        except OSError as error:
+            self._failure_reason = str(error.strerror)
+            self._shrink(self._held_bytes)
+            self._chunk_bytes = size // 2
+            # There is a limit that the file system does not report, such as a user quota.
+            if self._chunk_bytes < _MIN_CHUNK_BYTES:
+                self._target_bytes = max(self._held_bytes - self._floor_bytes, 0)
+                self._shrink(self._target_bytes)
+            return 0.0
+        self._held_bytes += size
+        self._peak_bytes = max(self._peak_bytes, os.fstat(self._fd).st_blocks * _STAT_BLOCK_BYTES)
+        return 0.0
+
+    def stop(self) -> None:
+        """Remove the file."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            os.unlink(self._file)
+            self._fd = -1
+
+    def effect(self) -> dict[str, int]:
+        """Return the bytes that could be allocated at the start, and the peak allocation."""
+        return {"asked": self._promised_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
+
+    def _shrink(self, size: int) -> None:
+        os.ftruncate(self._fd, size)
+        self._held_bytes = size

@@ -1,0 +1,141 @@
+"""The undo steps of the stress faults.
+
+The reaper imports this module, so it may use only the standard library.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import resource
+import shutil
+from collections.abc import Container
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos.errors import RevertFailed
+from raftchaos.faults.process.procfs import ProcessHandle, find_offspring
+from raftchaos.faults.stress import cgroups, process_tree, progress_file
+
+_KILL_TIMEOUT_SECONDS: Final = 1.0
+"""The time for a killed process to release its memory. After that, the step fails and is retried."""
+_MAX_DESCENDANT_PASSES: Final = 20
+"""The limit on scans for descendants. Each scan finds those that were forked during the previous one."""
+
+
+def stop_stressor(step: dict[str, Any]) -> dict[str, int]:
+    """Stop a stressor and return its final counters.
+
+    This kills the processes that have the step's `token` or are in its `cgroup`, and removes its `files` and `folder`.
+    """
+    survivors = process_tree.kill_stressor(str(step["token"]), _KILL_TIMEOUT_SECONDS)
+    cgroups.kill_cgroup(str(step["cgroup"]))  # The cgroup may contain processes without the token.
+    if survivors:
+        raise RevertFailed(f"the processes {', '.join(map(str, survivors))} of a load do not end")
+    folder = Path(str(step["folder"]))
+    effect = dict(progress_file.read_progress(folder).effect)
+    try:
+        for path in step["files"]:
+            _remove_path(str(path))
+        cgroups.remove_cgroup(str(step["cgroup"]))
+        _remove_path(str(folder))
+    except OSError as error:
+        raise RevertFailed(f"the files of a load cannot be removed: {error}") from None
+    return effect
+
+
+def restore_io_limits(step: dict[str, Any]) -> dict[str, int]:
+    """Restore a cgroup's I/O limits, and return the bytes that it read and wrote during the fault.
+
+    The step holds the cgroup's directory (`group`), the disk (`device`), the original limits (`before`) and the initial
+    counters (`passed`). A missing cgroup or disk counts as reverted.
+    """
+    cgroup = Path(str(step["group"]))
+    device = str(step["device"])
+    try:
+        effect = cgroups.io_since(cgroup, device, dict(step["passed"]))
+        cgroups.write_io_limits(cgroup, device, dict(step["before"]))
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        if error.errno in (errno.ENODEV, errno.ENXIO) or not cgroup.is_dir():
+            return {}
+        raise RevertFailed(f"the limits of {cgroup} cannot be reverted: {error}") from None
+    return effect
+
+
+def record_lowered_limit(step: dict[str, Any], soft: int) -> None:
+    """Append the soft limit that a process is about to get to the step's `lowered` file. Raises `OSError`.
+
+    The undo step uses the file to recognize children that have inherited the limit.
+    """
+    path = Path(str(step["lowered"]))
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    append_private(path, f"{soft}\n")
+
+
+def append_private(path: Path, text: str) -> None:
+    """Append to a file, creating it with owner-only access regardless of the umask. Raises `OSError`."""
+    with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600), "a") as file:
+        file.write(text)
+
+
+def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
+    """Restore the soft limit on open files of a process and of the descendants that inherited the lowered one.
+
+    The step identifies the process by `pid`, `start` and `session`, and holds the original limit in `soft`. A limit
+    that is already at least that high is left alone. A missing process counts as reverted.
+    """
+    pid = int(step["pid"])
+    start = int(step["start"])
+    soft = int(step["soft"])
+    was_exhausted = False
+    with contextlib.suppress(OSError):  # The process is gone.
+        was_exhausted = has_no_free_descriptor(pid, resource.prlimit(pid, resource.RLIMIT_NOFILE)[0])
+    was_limited = _raise_file_limit(pid, start, soft, range(soft))
+    path = Path(str(step["lowered"]))
+    if path.exists():
+        lowered = {int(word) for word in path.read_text().split()}
+        if not any(_restore_descendants(step, soft, lowered) for _ in range(_MAX_DESCENDANT_PASSES)):
+            raise RevertFailed(f"child processes of {pid} keep inheriting its lowered open-file limit")
+        path.unlink(missing_ok=True)
+    return {"limited": 1, "touched": int(was_exhausted)} if was_limited else {}
+
+
+def has_no_free_descriptor(pid: int, limit: int) -> bool:
+    """Return whether a process uses every descriptor number below `limit`. Raises `OSError`."""
+    return {int(name) for name in os.listdir(f"/proc/{pid}/fd")}.issuperset(range(limit))
+
+
+def _restore_descendants(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
+    """Raise the lowered limits of a process's descendants, and return True if none needed it."""
+    descendants = find_offspring(int(step["pid"]), int(step["start"]), int(step["session"]))
+    return not [proc for proc in descendants if _raise_file_limit(proc.pid, proc.start_ticks, soft, lowered)]
+
+
+def _raise_file_limit(pid: int, start: int, soft: int, lowered: Container[int]) -> bool:
+    """Raise a process's soft limit to `soft` if it is one of the `lowered` values, and return whether it was."""
+    with ProcessHandle(pid, start) as handle:
+        if handle.read_info() is None:
+            return False
+        try:
+            current, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+            original = min(soft, hard)
+            if current >= original or current not in lowered:
+                return False
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (original, hard))
+        except ProcessLookupError:
+            return False
+        except OSError as error:
+            raise RevertFailed(f"process {pid} cannot be given its limit of files back: {error}") from None
+    return True
+
+
+def _remove_path(path: str) -> None:
+    """Remove a file or directory that a stressor created. It may be missing or incomplete."""
+    with contextlib.suppress(FileNotFoundError):
+        if os.path.isdir(path) and not os.path.islink(path):
+            shutil.rmtree(path)
+        else:
+            os.unlink(path)

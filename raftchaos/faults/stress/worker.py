@@ -1,0 +1,126 @@
+"""The worker process, which runs one stressor.
+
+    python -m raftchaos.faults.stress.worker
+
+The first line on standard input is a JSON object with these keys:
+
+- `load` and `parameters`: the stressor's name and parameters.
+- `parent`: the PID of the peer's main process.
+- `folder`: the directory for the progress file.
+- `cgroup`: the stressor's own cgroup, if it has one.
+- `deadline`: the end of the lease, in seconds of CLOCK_BOOTTIME.
+- `beside` and `groups`: for a pod, a process of the container and the cgroups to join. The worker exits with that
+  process, because it would otherwise keep the cgroups alive.
+
+Each further line is a later deadline. The worker releases its resources and exits when the deadline passes, its input
+is closed, or the main process dies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos.faults.stress import cgroups
+from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress
+from raftchaos.faults.stress.stressors import Stressor, StressorError, make_stressor
+from raftchaos.faults.stress.stressors.workers import die_with_parent
+
+_PROGRESS_INTERVAL_SECONDS: Final = 0.1
+_READ_SIZE_BYTES: Final = 65_536
+
+
+class LeaseDeadline:
+    """The end of the lease, which the main process extends by writing lines to standard input."""
+
+    def __init__(self, end: float, container_pid: int) -> None:
+        """Create the deadline. It also passes when the process `container_pid` exits, unless that is 0."""
+        self._end = end
+        self._partial_line = b""
+        self._watched_fds = [0, *([os.pidfd_open(container_pid)] if container_pid else [])]
+        self.closed = False
+        """Whether standard input was closed or the container's process has exited."""
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether the worker must stop."""
+        return self.closed or time.clock_gettime(time.CLOCK_BOOTTIME) > self._end
+
+    def wait(self, seconds: float) -> None:
+        """Wait for up to `seconds`, and read any new deadlines that arrive."""
+        ready = select.select(self._watched_fds, [], [], seconds)[0]
+        self.closed = self.closed or ready not in ([], [0])
+        if 0 in ready:
+            data = os.read(0, _READ_SIZE_BYTES)
+            self.closed = self.closed or not data
+            *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+            for line in lines:
+                self._end = max(self._end, float(line))
+
+
+def run_stressor(stressor: Stressor, progress: ProgressWriter, deadline: LeaseDeadline) -> int:
+    """Run a stressor until the deadline, and return the worker's exit code."""
+    try:
+        stressor.start()
+        progress.write(StressorProgress(True, "", stressor.effect()))
+        reported_at = time.monotonic()
+        while not deadline.has_passed:
+            deadline.wait(stressor.work())
+            if time.monotonic() - reported_at >= _PROGRESS_INTERVAL_SECONDS:
+                progress.write(StressorProgress(True, "", stressor.effect()))
+                reported_at = time.monotonic()
+    except (StressorError, OSError) as error:
+        progress.write(StressorProgress(False, str(error), stressor.effect()))
+        with contextlib.suppress(OSError):
+            stressor.stop()
+        return 1
+    with contextlib.suppress(OSError):  # The undo step removes anything that remains.
+        stressor.stop()
+    progress.write(StressorProgress(False, "", stressor.effect()))
+    return 0
+
+
+def configure_process(config: dict[str, Any]) -> None:
+    """Make this process die with its parent, run at normal priority, and be the OOM killer's first choice."""
+    die_with_parent(int(config["parent"]))
+    if os.sched_getscheduler(0) != os.SCHED_OTHER:  # A stressor must not inherit a real-time priority.
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    if config["cgroup"]:  # Otherwise the worker stays in the peer's cgroup.
+        with contextlib.suppress(OSError):
+            cgroups.join_cgroup(str(config["cgroup"]))
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+        file.write("1000")
+
+
+def main() -> int:
+    """Run the worker and return its exit code."""
+    line = b""
+    while not line.endswith(b"\n"):
+        data = os.read(0, 1)
+        if not data:
+            return 0
+        line += data
+    config = json.loads(line)
+    configure_process(config)
+    progress = ProgressWriter(Path(config["folder"]))
+    container_pid = int(config["beside"])
+    with cgroups.use_cgroups_of(container_pid):
+        stressor = make_stressor(str(config["load"]), config["parameters"])
+        try:
+            for folder in config["groups"]:  # Join last, because the container may have little CPU time.
+                cgroups.join_cgroup(str(folder))
+            deadline = LeaseDeadline(float(config["deadline"]), container_pid)
+        except OSError as error:
+            progress.write(StressorProgress(False, f"it cannot join the container: {error}"))
+            return 1
+        return run_stressor(stressor, progress, deadline)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
