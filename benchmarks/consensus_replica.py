@@ -19,7 +19,7 @@ import uvloop
 
 from benchmarks.report import quantiles
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.ports.components import CommittedEntry
 
 PAYLOAD = b"x" * 200
 TIMEOUT = 10.0

@@ -38,10 +38,10 @@ from raftchaos.client import Client
 from raftchaos.client.ways import Credentials
 from raftchaos.clock import SystemClock
 from raftchaos.consensus.replica import ReplicaConfig
-from raftchaos.core.commands import RegisterNode
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.commands import RegisterNode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.peer.membership import PeerReplica
 from raftchaos.subprocesses.launch import free_port

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from raftchaos.core.proxied import ProxySpec
-from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialToken
+from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TrialToken
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Send
 from raftchaos.proxy.engine.delay_queue import BufferBudget

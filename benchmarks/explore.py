@@ -24,11 +24,11 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.core.exploring.chance import SeededRandom
-from raftchaos.core.exploring.contests import PairedTestRunner, PairedTestState
-from raftchaos.core.exploring.table import TrialTracker
-from raftchaos.core.exploring.traffic import allocate_shares, trials_per_assignment
-from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialReport
+from raftchaos.core.explore.confirmation import PairedTestRunner, PairedTestState
+from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TrialReport
+from raftchaos.core.explore.request_rates import allocate_shares, trials_per_assignment
+from raftchaos.core.explore.rng import SeededRandom
+from raftchaos.core.explore.trial_tracker import TrialTracker
 from raftchaos.model.weak_spots import MAX_TOLERATED_FAILURE_SHARE, Exploration, FaultSet, FaultSetState
 from tests.support.exploration.null_scenarios import reports_false_tolerance, reports_false_weak_spot
 from tests.support.exploration.search_driver import SearchDriver

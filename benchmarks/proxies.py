@@ -21,7 +21,7 @@ import psutil
 
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.files import write_atomically
 from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import create_server_certificate

@@ -1,4 +1,4 @@
-"""How often `core/judging/promises.py` calls a healthy service broken, how soon a sick one, beside other tools' rules.
+"""How often `core/evaluation/slo.py` calls a healthy service broken, how soon a sick one, beside other tools' rules.
 
     python benchmarks/verdicts.py [--runs 2000] [--only false|delays|hiccups|well]
 
@@ -20,9 +20,9 @@ from numpy.typing import NDArray
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.core.judging.evidence import ALPHA, DEFAULT_HICCUP_SECONDS
-from raftchaos.core.judging.promises import objectives_for
-from raftchaos.core.judging.stretch import Measurement
+from raftchaos.core.evaluation.sequential_test import ALPHA, DEFAULT_HICCUP_SECONDS
+from raftchaos.core.evaluation.slo import objectives_for
+from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.model.resolved import ResolvedProbe
 
 Array = NDArray[np.float64]
@@ -36,7 +36,7 @@ RNG = np.random.default_rng(7)
 
 
 class Broken:
-    """What the leader asks about a step with a share of requests (`core/judging/promises.py`)."""
+    """What the leader asks about a step with a share of requests (`core/evaluation/slo.py`)."""
 
     def __init__(self, hiccup: int = DEFAULT_HICCUP_SECONDS) -> None:
         probe = ResolvedProbe("shop", "traffic", {}, {"errorShareBelow": PROMISE}, hiccup_seconds=hiccup)

@@ -2,7 +2,7 @@
 
 Components receive a `Clock` as an argument, so that a simulation can replace it. Durations and leases use
 CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspended. Schedules and deadlines instead use
-the time that the leader puts into its commands; see `raftchaos.core.log_clock`.
+the time that the leader puts into its commands; see `raftchaos.core.fsm.log_clock`.
 """
 
 from __future__ import annotations

@@ -28,14 +28,14 @@ from raftchaos.consensus.entries import Call, MemberChange
 from raftchaos.consensus.storage.hard_state import HardState
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import Batch, LogHeader
-from raftchaos.core import commands, snapshot
-from raftchaos.core.backup import Backup
-from raftchaos.core.callers import Caller
-from raftchaos.core.exploring.memory import SearchCheckpoint
-from raftchaos.core.history import FinishedTask
-from raftchaos.core.proxied import AnnouncedServers
-from raftchaos.core.state import HaltRecord
-from raftchaos.core.task_records import TaskRecord
+from raftchaos.core.explore.checkpoint import SearchCheckpoint
+from raftchaos.core.fsm import commands, snapshot
+from raftchaos.core.fsm.backup import Backup
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.state import HaltRecord
+from raftchaos.core.fsm.task_history import TaskRecord
+from raftchaos.core.fsm.task_summary import FinishedTask
+from raftchaos.core.ports.proxy_spec import AnnouncedServers
 from raftchaos.faults.journal import plan
 from raftchaos.faults.journal import records as journal_records
 from raftchaos.model import probes

@@ -21,8 +21,8 @@ from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.buckets import RESOLUTIONS, Resolution
-from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 
 NOW = 1_700_000_000
 ENDPOINTS = [f"GET /service/{number}" for number in range(200)]

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.answers import clip, join_names
-from raftchaos.core.interfaces import DryRunDetails, RunExecutor
-from raftchaos.core.progress import ASSIGNED_MODES
+from raftchaos.core.fsm.progress import ASSIGNED_MODES
+from raftchaos.core.fsm.results import clip, join_names
+from raftchaos.core.ports.components import DryRunDetails, RunExecutor
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.resolved import ResolvedOrchestration, ResolvedStep

@@ -21,10 +21,10 @@ from raftchaos.agent.run_statuses import RunReporter
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.agent.waiting import StartThrottle
 from raftchaos.clock import Backoff
-from raftchaos.core import reasons
-from raftchaos.core.commands import RunActive, RunFinished, StartRun
-from raftchaos.core.counting import fault_keys
-from raftchaos.core.interfaces import Lease, RevertResult, RunExecutor
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import RunActive, RunFinished, StartRun
+from raftchaos.core.planning.blast_radius import fault_keys
+from raftchaos.core.ports.components import Lease, RevertResult, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.resolved import ResolvedStep
@@ -400,7 +400,7 @@ class Agent:
         never get a run are looked up again.
         """
         runs = self._peer.state.runs_of(run.task)
-        restarted = any(other.id.step == run.step and other.reason == reasons.REPLACED for other in runs)
+        restarted = any(other.id.step == run.step and other.reason == run_reasons.REPLACED for other in runs)
         return step.retarget and (restarted or bool(step.pods))
 
     async def _report(self, run: RunId, command: RunActive | RunFinished) -> bool:

@@ -11,14 +11,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Final
 
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import (
-    AssertionSource,
-    ProbeSample,
-    TaskSample,
-)
-from raftchaos.core.measures.cell_times import PROXY_BUCKET_LAG_MS, BucketClock
-from raftchaos.core.measures.cells import BucketArrivals
+from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 from raftchaos.model.probe_failures import UnexplainedAnomaly
 from raftchaos.model.resolved import AssertionKind
 from raftchaos.model.tasks import Task

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.core.measures.cells import BucketArrivals
+from raftchaos.core.stats.traffic_bucket import BucketArrivals
 
 _WINDOW_SECONDS: Final = 60
 

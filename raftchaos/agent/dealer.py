@@ -16,11 +16,11 @@ from typing import Final
 from raftchaos.agent.pauses import wait_for_event, watch_state
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.agent.tickets import AssignmentMessage, TrialReportMessage
-from raftchaos.core import reasons
-from raftchaos.core.commands import EndSearch, LeaderCommand, RecordFindings, encode
-from raftchaos.core.exploring.nodes import may_assign_trials
-from raftchaos.core.exploring.search import SearchEngine
-from raftchaos.core.exploring.writing import MIN_WRITE_INTERVAL_SECONDS, is_write_due
+from raftchaos.core.explore.engine import SearchEngine
+from raftchaos.core.explore.participants import may_assign_trials
+from raftchaos.core.explore.retention import MIN_WRITE_INTERVAL_SECONDS, is_write_due
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import EndSearch, LeaderCommand, RecordFindings, encode
 from raftchaos.model.tasks import Task
 
 _POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
@@ -119,7 +119,7 @@ class SearchCoordinator:
             yield
         except Exception:  # The peer must survive a bug in the search.
             LOGGER.exception("a bug in raftchaos ends the search of task=%s", task)
-            self._propose(EndSearch(self._peer.state.term, task, reasons.DEFECT))
+            self._propose(EndSearch(self._peer.state.term, task, run_reasons.DEFECT))
 
     def _propose(self, command: LeaderCommand) -> bool:
         return self._peer.log.propose_as_leader(self._peer.request_ids.next(), encode(command), command.term)

@@ -18,9 +18,9 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos.agent.pauses import wait_for_event
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.callers import CALLER, Caller, parse_forwarded_caller
-from raftchaos.core.commands import Halt, encode
-from raftchaos.core.state import HaltRecord
+from raftchaos.core.fsm.callers import CALLER, Caller, parse_forwarded_caller
+from raftchaos.core.fsm.commands import Halt, encode
+from raftchaos.core.fsm.state import HaltRecord
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, UsageError
 from raftchaos.model.api.cluster import HaltAnswer
 from raftchaos.records import formats

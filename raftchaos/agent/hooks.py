@@ -14,8 +14,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.asking import assigned_nodes
-from raftchaos.core.commands import HookCalled
+from raftchaos.core.fsm.commands import HookCalled
+from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedProbe, SourcePolicy

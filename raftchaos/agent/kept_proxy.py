@@ -14,8 +14,8 @@ from raftchaos.address import (
     parse_port_range,
     parse_service,
 )
-from raftchaos.core.proxied import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
 from raftchaos.errors import UsageError
 from raftchaos.identity.tls_services import check_upstream_tls_files
 from raftchaos.identity.tls_termination import check_certificate

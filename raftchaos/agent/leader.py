@@ -14,13 +14,13 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.agent.pauses import wait_for_event
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import Command, LeaderStarted, encode
-from raftchaos.core.interfaces import ReplicaStatus
-from raftchaos.core.judging.readings import SampleAck, SampleBatch
-from raftchaos.core.judging.steady_state import Evaluator, SteadyStateEvaluator
+from raftchaos.core.evaluation.evaluator import Evaluator, SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import SampleAck, SampleBatch
+from raftchaos.core.fsm.commands import Command, LeaderStarted, encode
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict, Pong, WaitingPing
 from raftchaos.core.planning.planner import plan
-from raftchaos.core.state import ClusterState
+from raftchaos.core.ports.components import ReplicaStatus
 from raftchaos.errors import NoQuorum
 from raftchaos.model.nodes import NodeStatus
 

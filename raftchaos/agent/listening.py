@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from raftchaos import limits
 from raftchaos.address import format_address, is_ip_address, parse_address
-from raftchaos.core.interfaces import HasFileno
+from raftchaos.core.ports.components import HasFileno
 from raftchaos.errors import HostEnvironmentError
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from raftchaos.core.interfaces import ReplicatedLog
+from raftchaos.core.ports.components import ReplicatedLog
 from raftchaos.records.record import PeerMessage
 
 log = logging.getLogger(__name__)

@@ -18,10 +18,10 @@ from typing import Any, Final, Literal, NamedTuple
 
 from raftchaos import limits
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.callers import CALLER, parse_forwarded_caller
-from raftchaos.core.commands import AdmitNode, RemoveNode
-from raftchaos.core.interfaces import ReplicaStatus
-from raftchaos.core.services import no_quorum_hint, no_quorum_message
+from raftchaos.core.fsm.callers import CALLER, parse_forwarded_caller
+from raftchaos.core.fsm.commands import AdmitNode, RemoveNode
+from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.components import ReplicaStatus
 from raftchaos.errors import (
     NoQuorum,
     NotFound,

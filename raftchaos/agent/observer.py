@@ -13,10 +13,7 @@ from msgspec.structs import replace
 from raftchaos.agent.asserting import AssertionSampler
 from raftchaos.agent.pauses import wait_for_event
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.asking import ProbeAssignmentCache, assigned_nodes
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.ledger import read_timeout_seconds
-from raftchaos.core.judging.readings import (
+from raftchaos.core.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
     ProbeSample,
@@ -26,10 +23,13 @@ from raftchaos.core.judging.readings import (
     SampleSource,
     TaskSample,
 )
-from raftchaos.core.judging.requests import TrafficProbe, sample_from_bucket
-from raftchaos.core.measures.cells import BucketArrivals
-from raftchaos.core.measures.health_spans import HealthReading
-from raftchaos.core.measures.ledger import WriteAuditRequest, WriteAuditStatus
+from raftchaos.core.evaluation.traffic import TrafficProbe, sample_from_bucket
+from raftchaos.core.evaluation.write_audit import read_timeout_seconds
+from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache, assigned_nodes
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.health import HealthReading
+from raftchaos.core.stats.traffic_bucket import BucketArrivals
+from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.probe_failures import HealthScoreTooLow, HealthScoreUnavailable, MeasurementFailure, ProbeFailure
 from raftchaos.model.probes import health, traffic
 from raftchaos.model.resolved import AssertionKind, ResolvedLoad, ResolvedProbe

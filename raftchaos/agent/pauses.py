@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
 
 
 def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> asyncio.Event:

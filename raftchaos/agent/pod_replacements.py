@@ -9,8 +9,8 @@ from typing import Final
 
 from raftchaos.agent.pauses import watch_state
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import ReplacePods
-from raftchaos.core.progress import Progress
+from raftchaos.core.fsm.commands import ReplacePods
+from raftchaos.core.fsm.progress import Progress
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.statuses import TaskStatus

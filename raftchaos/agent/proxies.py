@@ -27,9 +27,9 @@ from raftchaos.agent.listening import (
     listen_on,
     resolve_listen_address,
 )
-from raftchaos.core.interfaces import HasFileno, ProxyControl
-from raftchaos.core.proxied import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.core.ports.components import HasFileno, ProxyControl
+from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.identity.stand_in import ensure_host_certificates

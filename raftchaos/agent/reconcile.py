@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 
 from raftchaos import limits
 from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
-from raftchaos.core import reasons
-from raftchaos.core.counting import fault_keys
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning.blast_radius import fault_keys
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import ANY_NODE, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import InterruptReason, TaskStatus
@@ -197,7 +197,7 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         yield Revert(local.id, RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL))
     elif str(local.id) in view.ended_early:
         cause = view.ended_early[str(local.id)]
-        yield Revert(local.id, RunStatus.INTERRUPTED if cause == reasons.REPLACED else RunStatus.FAILED, cause)
+        yield Revert(local.id, RunStatus.INTERRUPTED if cause == run_reasons.REPLACED else RunStatus.FAILED, cause)
     elif view.now - local.started_at >= local.duration_seconds:
         yield Revert(local.id, RunStatus.SUCCEEDED)
     elif desired.status is RunStatus.GRANTED:
@@ -267,7 +267,7 @@ def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]
     if run_id in view.one_shot_injected:
         injected = view.one_shot_injected[run_id]
         status = RunStatus.DONE if injected else RunStatus.FAILED
-        yield ReportFinished(run.id, status, "" if injected else reasons.MAY_HAVE_HAPPENED, effects)
+        yield ReportFinished(run.id, status, "" if injected else run_reasons.MAY_HAVE_HAPPENED, effects)
     elif run.incarnation != view.incarnation:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART), effects)
     elif run.status is not RunStatus.GRANTED or run_id in view.reverted:

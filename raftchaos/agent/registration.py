@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.agent.called_proxies import ProxyUsageTracker
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import Command, RegisterNode, UpdateProxies, encode
-from raftchaos.core.services import raise_for_result
+from raftchaos.core.fsm.commands import Command, RegisterNode, UpdateProxies, encode
+from raftchaos.core.ports.api_backend import raise_for_result
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
 
 _RETRY_INTERVAL_SECONDS: Final = 0.3  # About the duration of an election.

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import Command, encode
+from raftchaos.core.fsm.commands import Command, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
 from raftchaos.model.runs import RunId
 

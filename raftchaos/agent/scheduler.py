@@ -8,8 +8,8 @@ from typing import Final
 
 from raftchaos.agent.pauses import wait_for_event, watch_state
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import FireSchedule
-from raftchaos.core.log_clock import MAX_DRIFT_SECONDS
+from raftchaos.core.fsm.commands import FireSchedule
+from raftchaos.core.fsm.log_clock import MAX_DRIFT_SECONDS
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.schedules import Schedule, ScheduleTiming

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from raftchaos.agent.mailbox import MessageBus
-from raftchaos.core.callers import CALLER
-from raftchaos.core.commands import Command, encode
-from raftchaos.core.interfaces import ProposalResult, ReplicatedLog
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.meter import Meter
-from raftchaos.core.request_ids import RequestIdGenerator
-from raftchaos.core.services import raise_for_result
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.callers import CALLER
+from raftchaos.core.fsm.commands import Command, encode
+from raftchaos.core.fsm.dedup import RequestIdGenerator
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.api_backend import raise_for_result
+from raftchaos.core.ports.components import ProposalResult, ReplicatedLog
+from raftchaos.core.stats.counters import Meter
 from raftchaos.model.nodes import Node
 
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from raftchaos.agent.pauses import wait_for_event
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.tickets import Assignment, TrialReport, merge_reports
+from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
+from raftchaos.core.ports.components import ProxyControl
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.runs import RunId, RunStatus
 from raftchaos.records.record import Count, PeerMessage

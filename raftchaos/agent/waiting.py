@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from raftchaos import limits
 from raftchaos.clock import Clock
-from raftchaos.core.counting import BlastRadius
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning.blast_radius import BlastRadius
 from raftchaos.model.runs import RunId
 
 

@@ -25,7 +25,7 @@ from raftchaos.analytics.relations.impact import impact_by_control, impact_by_ti
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
 from raftchaos.analytics.watching import RESOURCE_LIMITS, IncidentDetector
-from raftchaos.core.foretold import (
+from raftchaos.core.ports.analyst_report import (
     FORECAST_FAILURE_REASONS,
     FORECAST_METRICS,
     MODEL_FIT_FAILED,
@@ -33,7 +33,7 @@ from raftchaos.core.foretold import (
     TOO_MANY_GAPS,
     LatestComponents,
 )
-from raftchaos.core.measures.health import compute_health
+from raftchaos.core.stats.health import compute_health
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import (
     Anomaly,
@@ -275,7 +275,7 @@ class AdvancedAnalyticsEngine:
     def calculate_health_score(self) -> HealthScore | None:
         """Return the health over the last five minutes, or None if nothing was recorded in them.
 
-        The score (see `raftchaos.core.measures.health`) uses errors, latency, waiting time, saturation and anomalies.
+        The score (see `raftchaos.core.stats.health`) uses errors, latency, waiting time, saturation and anomalies.
         Only a peer also knows whether a target is reachable and whether faults could be reverted.
         """
         present = self.analytics.present

@@ -19,7 +19,7 @@ from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.series import Floats
-from raftchaos.core.foretold import EXHAUSTIBLE_RESOURCES
+from raftchaos.core.ports.analyst_report import EXHAUSTIBLE_RESOURCES
 from raftchaos.model.api.analytics import Anomaly
 
 MINUTE: Final = 60

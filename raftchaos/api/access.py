@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.api.context import Context, await_write, json_response, read_state
 from raftchaos.api.requests import parse_body
-from raftchaos.core.callers import CALLER
+from raftchaos.core.fsm.callers import CALLER
 from raftchaos.errors import Unauthenticated
 from raftchaos.http_server.problems import problem_response
 from raftchaos.identity.tokens import token_reference

@@ -23,10 +23,10 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.address import is_ip_address
 from raftchaos.clock import Clock
-from raftchaos.core.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
-from raftchaos.core.measures.minutes import PerMinuteCounter
-from raftchaos.core.services import PeerServices
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.api_backend import PeerServices
+from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import Forbidden, TooManyFailures, Unauthenticated
 from raftchaos.http_server.shares import CpuBudget
 from raftchaos.identity.subjects import PEER, peer_mismatch, subject_of

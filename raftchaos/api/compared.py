@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from raftchaos.api.tasks_view import find_task
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.errors import Refused
 from raftchaos.model.api.tasks import TaskView
 

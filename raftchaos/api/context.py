@@ -14,8 +14,8 @@ from aiohttp import web
 from raftchaos.api.requests import int_parameter, wants_linearizable_read
 from raftchaos.api.views import EnvelopeFields, envelope, staleness_reason
 from raftchaos.clock import Clock
-from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.api_backend import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.errors import NoQuorum
 from raftchaos.http_server.reading import ValidatorPool
 from raftchaos.http_server.shares import SlotPool

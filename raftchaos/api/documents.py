@@ -6,7 +6,7 @@ from aiohttp import web
 
 from raftchaos.api.context import Context, json_response
 from raftchaos.api.requests import parse_body
-from raftchaos.core.callers import caller_key
+from raftchaos.core.fsm.callers import caller_key
 from raftchaos.model.api.tasks import CheckBody
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 
-from raftchaos.core.events import EventLog
-from raftchaos.core.service_records import EventGap, EventId
+from raftchaos.core.fsm.events import EventLog
+from raftchaos.core.ports.api_backend import EventGap, EventId
 from raftchaos.model.events import Event
 
 

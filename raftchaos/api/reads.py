@@ -21,10 +21,10 @@ from raftchaos.api.views import (
     staleness_reason,
     status_view,
 )
-from raftchaos.core.callers import CALLER
-from raftchaos.core.history import decode_summary
-from raftchaos.core.measures.operations import sort_by_requests
-from raftchaos.core.service_records import PeerHealth
+from raftchaos.core.fsm.callers import CALLER
+from raftchaos.core.fsm.task_summary import decode_summary
+from raftchaos.core.ports.api_backend import PeerHealth
+from raftchaos.core.stats.operations import sort_by_requests
 from raftchaos.errors import NotFound
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.access import AuditTrail

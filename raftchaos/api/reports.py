@@ -19,20 +19,20 @@ from raftchaos import limits
 from raftchaos.api.context import Context, json_response, read_state
 from raftchaos.api.requests import int_parameter
 from raftchaos.api.tasks_view import find_task, finished_task_view
-from raftchaos.core.anomaly_merge import merge_anomalies
-from raftchaos.core.callers import caller_queue_class
-from raftchaos.core.history import FinishedTask, decode_summary
-from raftchaos.core.judging.steady_state import SAMPLE_DELIVERY_SECONDS
-from raftchaos.core.service_records import FanoutResult
-from raftchaos.core.task_operations import merge_operations
-from raftchaos.core.task_records import (
+from raftchaos.core.evaluation.evaluator import SAMPLE_DELIVERY_SECONDS
+from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.fsm.task_history import (
     MAX_LIVE_SECONDS,
     SpanGrid,
     TaskRecord,
     TaskWithRuns,
+    merge_operations,
     merge_probes,
     merge_traffic,
 )
+from raftchaos.core.fsm.task_summary import FinishedTask, decode_summary
+from raftchaos.core.ports.api_backend import FanoutResult
+from raftchaos.core.stats.anomaly_merge import merge_anomalies
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.hints import RunCommand
 from raftchaos.http_server.shares import WORKER_THREAD_BUDGET

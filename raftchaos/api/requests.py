@@ -8,8 +8,8 @@ import msgspec
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.core.admission import task_id_problem
-from raftchaos.core.callers import CALLER
+from raftchaos.core.fsm.callers import CALLER
+from raftchaos.core.planning.admission import task_id_problem
 from raftchaos.errors import UsageError
 from raftchaos.http_server.bodies import read_body
 from raftchaos.model.api.parts import ApiRequestBody

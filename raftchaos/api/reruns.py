@@ -11,8 +11,8 @@ from raftchaos.api.context import Context
 from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.api.tasks_view import find_task
 from raftchaos.api.writes import submit_and_respond
-from raftchaos.core.history import decode_summary, fingerprint
-from raftchaos.core.task_records import TaskRecord
+from raftchaos.core.fsm.task_history import TaskRecord
+from raftchaos.core.fsm.task_summary import decode_summary, fingerprint
 from raftchaos.errors import Refused
 from raftchaos.model.api.tasks import RerunBody
 from raftchaos.model.resolved import MAX_SEED, ResolvedOrchestration

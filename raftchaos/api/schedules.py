@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from raftchaos.api.context import Context, await_write, json_response, read_state
 from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.api.writes import resolve_submission, submit_and_respond
-from raftchaos.core.commands import AddFreeze, DropFreeze, DropSchedule, SaveSchedule, SuspendSchedule
-from raftchaos.core.history import decode_summary
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.commands import AddFreeze, DropFreeze, DropSchedule, SaveSchedule, SuspendSchedule
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.cluster import RemovalAnswer

@@ -12,8 +12,8 @@ from raftchaos.api.callers import Guard, ListenerPolicy
 from raftchaos.api.context import Context
 from raftchaos.api.routes import ROUTES
 from raftchaos.clock import Clock
-from raftchaos.core.measures.minutes import PerMinuteCounter
-from raftchaos.core.services import PeerServices
+from raftchaos.core.ports.api_backend import PeerServices
+from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.http_server.port import HttpServer
 from raftchaos.http_server.problems import problem_middleware

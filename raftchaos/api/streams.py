@@ -14,8 +14,8 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.callers import has_valid_credentials
 from raftchaos.api.context import Context
-from raftchaos.core.callers import CALLER, caller_queue_class
-from raftchaos.core.service_records import LAST_EVENT_NUMBER, EventGap, EventId
+from raftchaos.core.fsm.callers import CALLER, caller_queue_class
+from raftchaos.core.ports.api_backend import LAST_EVENT_NUMBER, EventGap, EventId
 from raftchaos.model.event_stream import ServerSentEvent, encode, heartbeat
 from raftchaos.model.events import Event
 

@@ -11,13 +11,13 @@ from collections.abc import Iterator, Sequence
 from msgspec import convert
 from msgspec.structs import asdict, replace
 
-from raftchaos.core import reasons
-from raftchaos.core.history import NOT_REACHED, FinishedTask, decode_summary, full_summary, worst_status
-from raftchaos.core.judging.verdict import Conclusion
+from raftchaos.core.evaluation.verdict import Conclusion
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_history import TaskWithRuns
+from raftchaos.core.fsm.task_summary import NOT_REACHED, FinishedTask, decode_summary, full_summary, worst_status
 from raftchaos.core.planning.estimate import completed_fraction, current_step
-from raftchaos.core.progress import Progress
-from raftchaos.core.state import ClusterState
-from raftchaos.core.task_records import TaskWithRuns
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.hints import DidYouMean, InspectWith
 from raftchaos.model.api.tasks import (
@@ -151,7 +151,7 @@ def _with_exploration(view: TaskView, exploration: Exploration | None, findings:
         # Hide the runs of nodes that have none of the fault set's proxies. They did not take part, and showing them
         # would suggest that a condition had failed.
         steps = tuple(
-            replace(step, runs=tuple(run for run in step.runs if run.reason != reasons.CONDITION_FALSE))
+            replace(step, runs=tuple(run for run in step.runs if run.reason != run_reasons.CONDITION_FALSE))
             for step in view.steps
         )
         view = replace(view, steps=steps)

@@ -9,13 +9,12 @@ from typing import TypedDict
 from msgspec.structs import asdict
 
 from raftchaos._version import VERSION
-from raftchaos.core.answers import join_names
-from raftchaos.core.counting import nodes_of, runs_in_blast_radius
-from raftchaos.core.interfaces import ReplicaStatus
-from raftchaos.core.measures.health import MIN_HEALTHY_SCORE
-from raftchaos.core.service_records import ProxyRecord
-from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.results import join_names
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning.blast_radius import nodes_of, runs_in_blast_radius
+from raftchaos.core.ports.api_backend import PeerServices, ProxyRecord, no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.components import ReplicaStatus
+from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NoticeCounts
 from raftchaos.model.api.faults import FaultTypeView, ProxyView

@@ -17,9 +17,9 @@ from raftchaos.api.reads import node_not_found
 from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.api.tasks_view import find_task
 from raftchaos.api.views import node_view, proxy_view
-from raftchaos.core.callers import CALLER, Caller, caller_key
-from raftchaos.core.commands import ApproveTask, CancelTask, DrainNode, PauseTask, ResumeTask
-from raftchaos.core.planning.preview import dry_run_from_plain, pack_dry_run_state
+from raftchaos.core.fsm.callers import CALLER, Caller, caller_key
+from raftchaos.core.fsm.commands import ApproveTask, CancelTask, DrainNode, PauseTask, ResumeTask
+from raftchaos.core.planning.dry_run import dry_run_from_plain, pack_dry_run_state
 from raftchaos.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
 from raftchaos.hints import RunCommand
 from raftchaos.identity.tokens import verify_join_proof

@@ -20,7 +20,7 @@ _REMOVAL_REQUEST_INTERVAL: Final = 0.1
 
 
 class MembershipChanges:
-    """Makes one change at a time. `core.interfaces.ReplicatedLog` documents the public methods."""
+    """Makes one change at a time. `core.ports.components.ReplicatedLog` documents the public methods."""
 
     def __init__(
         self, node: RaftNode, waiters: Waiters, *, no_quorum: Callable[[str], NoQuorum], is_removed: Callable[[], bool]

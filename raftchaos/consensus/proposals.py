@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from raftchaos import limits
 from raftchaos.consensus.raft.node import RaftNode
-from raftchaos.core.interfaces import ProposalResult, ReplicaStatus
-from raftchaos.core.services import no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.components import ProposalResult, ReplicaStatus
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
 
 RETRY_DELAY: Final = 0.02
@@ -56,7 +56,7 @@ class Proposals:
         self._closed = False
 
     async def propose(self, request_id: str, command: bytes, timeout: float) -> ProposalResult:
-        """Implement `core.interfaces.ReplicatedLog.propose`."""
+        """Implement `core.ports.components.ReplicatedLog.propose`."""
         if len(command) > limits.MAX_COMMAND_BYTES:
             raise Refused(f"the command has {len(command)} bytes, at most {limits.MAX_COMMAND_BYTES} are allowed")
         if not 0 < len(request_id) <= limits.MAX_REQUEST_ID_LENGTH:

@@ -22,9 +22,9 @@ from raftchaos.consensus.read_api import Reads
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage.wal import DurableJournal
 from raftchaos.consensus.transport.tcp import TcpNetwork
-from raftchaos.core.interfaces import CommittedEntry, ProposalResult, ReplicaMetrics, ReplicaStatus, StateMachine
-from raftchaos.core.measures.meter import Meter
-from raftchaos.core.services import no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
+from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaMetrics, ReplicaStatus, StateMachine
+from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import HostEnvironmentError, NoQuorum
 from raftchaos.files import corruption_error
 
@@ -37,7 +37,7 @@ _MAX_UNSENT_BYTES_FOR_MESSAGES: Final = 1024 * 1024
 
 
 class Replica:
-    """Implements `core.interfaces.ReplicatedLog`, which documents those methods in full.
+    """Implements `core.ports.components.ReplicatedLog`, which documents those methods in full.
 
     Get one from `create`, `join` or `open` inside a running event loop, then await `start`, and finally `close`. All
     methods must be called from that loop's thread.

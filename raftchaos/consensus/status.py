@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.consensus.transport.handshake import NOT_A_MEMBER, Refusal
-from raftchaos.core.interfaces import ReplicaMetrics, ReplicaStatus
+from raftchaos.core.ports.components import ReplicaMetrics, ReplicaStatus
 from raftchaos.model.api.cluster import Quorum
 
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
-from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.measures.meter import Meter
+from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.port_state import PodPort

@@ -15,7 +15,7 @@ _MAX_CA_FILE_BYTES: Final = 1024 * 1024
 
 
 def check_upstream_tls_files(ca: str, certificate: str) -> None:
-    """Check that a proxy can use these files (see `raftchaos.core.proxied.TlsFiles`).
+    """Check that a proxy can use these files (see `raftchaos.core.ports.proxy_spec.TlsFiles`).
 
     Raises UsageError or HostEnvironmentError, which name the unusable file.
     """

@@ -248,7 +248,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """A repeated check of the service.
 
     `parameters` and `expect` are complete and use document keys. `raftchaos.model.probes` defines them for each type,
-    and `raftchaos.core.judging` decides when the steady state is breached.
+    and `raftchaos.core.evaluation` decides when the steady state is breached.
     """
 
     name: _Name

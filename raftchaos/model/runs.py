@@ -1,6 +1,6 @@
 """The replicated state of a run, which is one step of a task on one node.
 
-`raftchaos.core.applying.transitions` defines the life cycle of a run.
+`raftchaos.core.apply.transitions` defines the life cycle of a run.
 """
 
 from __future__ import annotations

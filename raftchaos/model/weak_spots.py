@@ -2,7 +2,7 @@
 
 A *candidate* is one kind of fault at one proxy. A *fault set* is a sorted tuple of indexes into
 `Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the service.
-`raftchaos/core/exploring/DESIGN.md` explains the algorithm.
+`raftchaos/core/explore/DESIGN.md` explains the algorithm.
 """
 
 from __future__ import annotations
@@ -286,7 +286,7 @@ class ExplorationRecord(Record, frozen=True, omit_defaults=True):
 
     findings: Findings = Findings()
     over: str = ""
-    """The reason why the exploration has ended (see `raftchaos.core.reasons`), or "" while it continues."""
+    """The reason why the exploration has ended (see `raftchaos.core.fsm.run_reasons`), or "" while it continues."""
     absent: tuple[str, ...] = ()
     """The exploration's proxies that were not taking part on any node when it ended."""
     last_turn: FaultIndex | None = None

@@ -14,12 +14,12 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.clock import Backoff, Clock
-from raftchaos.core.commands import NoticesDelivered, encode
-from raftchaos.core.interfaces import ReplicatedLog
-from raftchaos.core.measures.meter import Meter
-from raftchaos.core.notices import Notice
-from raftchaos.core.request_ids import RequestIdGenerator
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.commands import NoticesDelivered, encode
+from raftchaos.core.fsm.dedup import RequestIdGenerator
+from raftchaos.core.fsm.notices import Notice
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.components import ReplicatedLog
+from raftchaos.core.stats.counters import Meter
 from raftchaos.notifiers.notifier import DeliveryError, Notifier
 
 _MAX_RETRY_DELAY_SECONDS: Final = 60.0

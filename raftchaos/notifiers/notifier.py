@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.clock import Clock
-from raftchaos.core.notices import Notice
+from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import absolute_path, read_regular_file
 from raftchaos.identity.private import check_private_file

@@ -11,7 +11,7 @@ import json
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from raftchaos.core.notices import Notice, NoticeKind
+from raftchaos.core.fsm.notices import Notice, NoticeKind
 
 ID_HEADER: Final = "Raftchaos-Id"
 SIGNATURE_HEADER: Final = "Raftchaos-Signature"

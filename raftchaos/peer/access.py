@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from raftchaos import limits
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import CreateJoinToken, CreateToken, RevokeToken, SpendJoinToken, TrustAuthority
+from raftchaos.core.fsm.commands import CreateJoinToken, CreateToken, RevokeToken, SpendJoinToken, TrustAuthority
 from raftchaos.errors import HostEnvironmentError, Refused
 from raftchaos.identity.certificates import (
     CertificateAuthority,

@@ -34,9 +34,9 @@ from raftchaos.api.feed import EventFeed
 from raftchaos.api.server import ApiServer
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
-from raftchaos.core.commands import RegisterNode
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.commands import RegisterNode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Halted, HostEnvironmentError
 from raftchaos.identity.local import server_socket_path
 from raftchaos.kubernetes import NODE_LABEL

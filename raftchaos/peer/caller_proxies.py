@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from raftchaos.agent.proxies import ProxyManager
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.errors import Refused
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.model.runs import PROXY_TARGET_PREFIX

@@ -12,7 +12,7 @@ from raftchaos.agent.proxies import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
-from raftchaos.core.measures.meter import Meter
+from raftchaos.core.stats.counters import Meter
 from raftchaos.faults.base import Host
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path

@@ -13,8 +13,8 @@ from raftchaos.clock import Clock
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage import force_new_cluster as raft_files
 from raftchaos.consensus.storage.force_new_cluster import LogSummary
-from raftchaos.core import backup
-from raftchaos.core.applying.restoration import RestoredState, prepare_restored_state
+from raftchaos.core.apply.restore import RestoredState, prepare_restored_state
+from raftchaos.core.fsm import backup
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
 from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import CertificateAuthority

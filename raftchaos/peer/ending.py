@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Conflict, HostEnvironmentError, RaftchaosError
 from raftchaos.peer.membership import PeerReplica, removed_error
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.service_records import DriftReport
+from raftchaos.core.ports.api_backend import DriftReport
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.api.faults import ObservedFault
 

@@ -13,8 +13,8 @@ from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.recording.readings import HostSampler
 from raftchaos.clock import Clock
-from raftchaos.core.measures.cells import decode_totals
-from raftchaos.core.measures.health_spans import HealthReading, HealthTracker
+from raftchaos.core.stats.health import HealthReading, HealthTracker
+from raftchaos.core.stats.traffic_bucket import decode_totals
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import ENDED_RUN_STATUSES, RunStatus

@@ -8,7 +8,7 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.address import DEFAULT_API, is_loopback, parse_address
 from raftchaos.config import PeerSettings, join_command
-from raftchaos.core.services import PeerServices
+from raftchaos.core.ports.api_backend import PeerServices
 from raftchaos.errors import NoQuorum, OutcomeUnknown, Refused
 from raftchaos.peer.membership import advertised_address
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from raftchaos.agent.pauses import wait_for_event
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
+from raftchaos.core.fsm.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.certificates import (
     CertificateAuthority,

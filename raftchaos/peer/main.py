@@ -18,8 +18,8 @@ from raftchaos import limits
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.clock import SystemClock
 from raftchaos.config import PeerSettings
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server import reading

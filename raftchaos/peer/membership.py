@@ -21,9 +21,9 @@ from raftchaos.client.ways import Credentials
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core import releases
-from raftchaos.core.interfaces import ProposalResult
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm import version_gate
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import ProposalResult
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachable, UsageError
 from raftchaos.identity.local import find_socket
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
@@ -69,7 +69,7 @@ class PeerReplica(Replica):
         self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
     ) -> ProposalResult:
         """Propose a command and wait for its outcome. Raises `Refused` if some node's release does not know it."""
-        releases.check(command, self.nodes())
+        version_gate.check(command, self.nodes())
         started_at = time.perf_counter()
         outcome = await super().propose(request_id, command, timeout=timeout)
         self.meter.committed(time.perf_counter() - started_at)
@@ -78,7 +78,7 @@ class PeerReplica(Replica):
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
         """Propose a command without waiting. Return False also if some node's release does not know it."""
         try:
-            releases.check(command, self.nodes())
+            version_gate.check(command, self.nodes())
         except Refused as error:
             LOGGER.debug("%s", error)
             return False

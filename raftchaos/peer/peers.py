@@ -8,8 +8,8 @@ from collections.abc import Collection, Mapping
 from raftchaos import limits
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.client import Client, Credentials
-from raftchaos.core.callers import caller_queue_class
-from raftchaos.core.service_records import FanoutResult
+from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.shares import SlotPool
 from raftchaos.model.nodes import NodeStatus

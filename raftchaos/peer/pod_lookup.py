@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.targeting import selection_size, sort_by_hash
+from raftchaos.core.planning.targeting import selection_size, sort_by_hash
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
 from raftchaos.faults.kubernetes.authorization import authorize_requests
 from raftchaos.hints import InspectWith

@@ -7,7 +7,7 @@ from typing import Protocol
 
 import psutil
 
-from raftchaos.core.measures.traffic import TrafficTotals
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.telemetry.source import ProcessUsage
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.core.interfaces import ProxyControl
+from raftchaos.core.ports.components import ProxyControl
 
 
 class ProxyLeaseListener:

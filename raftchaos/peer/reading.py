@@ -31,7 +31,7 @@ from raftchaos.patterns import validate_regex
 from raftchaos.subprocesses import sandbox
 
 _PRELOADED_MODULES: Final = (
-    "raftchaos.core.planning.preview",
+    "raftchaos.core.planning.dry_run",
     "raftchaos.operator.examining",
     "cronsim",
     "difflib",

@@ -15,8 +15,8 @@ from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import ClusterEvent, FaultUpdate, TrafficUpdate
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.measures.cells import decode_totals
+from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.stats.traffic_bucket import decode_totals
 from raftchaos.errors import UsageError
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import ENDED_RUN_STATUSES, RunStatus

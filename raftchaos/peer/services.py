@@ -18,18 +18,17 @@ from raftchaos.agent.this_peer import PeerContext
 from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.api.feed import EventFeed
 from raftchaos.consensus.replica import Replica
-from raftchaos.core.admission import admit
-from raftchaos.core.applying.tasks import existing_task_result
-from raftchaos.core.backup import Backup
-from raftchaos.core.backup import encode as encode_backup
-from raftchaos.core.commands import Resume, SubmitTask
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import DryRunDetails, Lease, ProposalResult
-from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.core.request_ids import submission_request_id
-from raftchaos.core.service_records import DriftReport, ProxyRecord
-from raftchaos.core.services import raise_for_result
-from raftchaos.core.state import ClusterState, HaltRecord
+from raftchaos.core.apply.tasks import existing_task_result
+from raftchaos.core.fsm.backup import Backup
+from raftchaos.core.fsm.backup import encode as encode_backup
+from raftchaos.core.fsm.commands import Resume, SubmitTask
+from raftchaos.core.fsm.dedup import submission_request_id
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.core.planning.admission import admit
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.ports.api_backend import DriftReport, ProxyRecord, raise_for_result
+from raftchaos.core.ports.components import DryRunDetails, Lease, ProposalResult
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.http_server.shares import SingleFlight

@@ -19,21 +19,28 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.callers import caller_queue_class
-from raftchaos.core.judging.readings import TaskSample
-from raftchaos.core.measures.cell_times import LOAD_BUCKET_LAG_MS, PROXY_BUCKET_LAG_MS, BucketClock
-from raftchaos.core.measures.cells import decode_operations, decode_start_time, endpoint_of_load
-from raftchaos.core.measures.operations import Operation
-from raftchaos.core.state import ClusterState
-from raftchaos.core.task_operations import RecordedOperation, TaskOperations
-from raftchaos.core.task_records import (
+from raftchaos.core.evaluation.samples import TaskSample
+from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_history import (
     BASELINE_SECONDS,
     MAX_LIVE_SECONDS,
     MAX_RECORDED_SECONDS,
+    RecordedOperation,
+    TaskOperations,
     TaskRecord,
     TaskWithRuns,
     TrafficSecond,
     build_record,
+)
+from raftchaos.core.stats.operations import Operation
+from raftchaos.core.stats.traffic_bucket import (
+    LOAD_BUCKET_LAG_MS,
+    PROXY_BUCKET_LAG_MS,
+    BucketClock,
+    decode_operations,
+    decode_start_time,
+    endpoint_of_load,
 )
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.shares import WORKER_THREAD_BUDGET

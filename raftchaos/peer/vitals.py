@@ -15,7 +15,7 @@ from raftchaos.agent.proxies import ProxyManager
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.consensus.replica import Replica
-from raftchaos.core.service_records import PeerHealth
+from raftchaos.core.ports.api_backend import PeerHealth
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.peer.disk_health import DiskHealth
 from raftchaos.proxy.control.supervisor import ProxySupervisor

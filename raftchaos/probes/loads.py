@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable, Mapping
 
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.measures.ledger import WriteAuditRequest
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
+from raftchaos.core.stats.write_audit import WriteAuditRequest
 from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedLoad

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from raftchaos.core.measures.ledger import WriteAuditRequest, WriteAuditStatus
+from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import Finite, Record

@@ -6,15 +6,15 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 
-from raftchaos.core.foretold import (
+from raftchaos.core.ports.analyst_report import (
     COMPONENTS,
     EXHAUSTIBLE_RESOURCES,
     FORECAST_FAILURE_REASONS,
     FORECAST_METRICS,
     AnalystReport,
 )
-from raftchaos.core.measures.health import TOTAL
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.health import TOTAL
+from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import AnomalyType, HealthScore
 from raftchaos.telemetry.catalogue.analytics import HEALTH_COMPONENTS, SEVERITIES
 from raftchaos.telemetry.counts import PeerCounters

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.core.measures.buckets import FixedBucketHistogram
-from raftchaos.core.measures.meter import Meter
+from raftchaos.core.stats.counters import Meter
+from raftchaos.core.stats.histogram import FixedBucketHistogram
 from raftchaos.telemetry.catalogue import BY_NAME
 from raftchaos.telemetry.catalogue.analytics import EVENT_VALUES
 from raftchaos.telemetry.catalogue.faults import FAULT_VALUES

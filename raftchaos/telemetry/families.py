@@ -6,8 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 
-from raftchaos.core.measures.buckets import FixedBucketHistogram
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.histogram import FixedBucketHistogram, LogHistogram
 from raftchaos.telemetry.catalogue import BY_NAME
 
 Family = GaugeMetricFamily | CounterMetricFamily | HistogramMetricFamily

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.measures.operations import OTHER_OPERATIONS, Operation
-from raftchaos.core.measures.traffic import PROTOCOLS, TrafficTotals
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.operations import OTHER_OPERATIONS, Operation
+from raftchaos.core.stats.traffic_totals import PROTOCOLS, TrafficTotals
 from raftchaos.model.api.faults import ObservedFault
 from raftchaos.telemetry.catalogue.faults import FAULT_VALUES, MISMATCH_KINDS
 from raftchaos.telemetry.catalogue.metric import OTHER

@@ -9,12 +9,12 @@ import logging
 import re
 from typing import Any
 
-from raftchaos.core import reasons
-from raftchaos.core.history import decode_summary
-from raftchaos.core.measures.meter import Meter
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.progress import FAILING_STATES, Progress, slot_of, slots
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.core.planning.estimate import StepStatus, step_status
-from raftchaos.core.progress import FAILING_STATES, Progress, slot_of, slots
-from raftchaos.core.state import ClusterState
+from raftchaos.core.stats.counters import Meter
 from raftchaos.logs import log_context
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import ENDED_RUN_STATUSES, Run, RunId, RunStatus
@@ -98,7 +98,7 @@ class LiveEvents:
 
 def _was_stopped_by_user(run: Run) -> bool:
     """Return whether a cancellation or a halt ended the run, so that its step neither failed nor succeeded."""
-    return run.status is RunStatus.INTERRUPTED and run.reason in (reasons.CANCELLED, reasons.HALTED)
+    return run.status is RunStatus.INTERRUPTED and run.reason in (run_reasons.CANCELLED, run_reasons.HALTED)
 
 
 def _format_event(event: Event) -> str:

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import Lease, ReplicaMetrics, ReplicaStatus
-from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.core.service_records import DriftReport, PeerHealth
-from raftchaos.core.state import ClusterState, HaltRecord
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.ports.api_backend import DriftReport, PeerHealth
+from raftchaos.core.ports.components import Lease, ReplicaMetrics, ReplicaStatus
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.faults import ActiveFault
 

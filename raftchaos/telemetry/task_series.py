@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from itertools import islice
 
 from raftchaos import limits
-from raftchaos.core.counting import nodes_of, runs_in_blast_radius
-from raftchaos.core.history import decode_summary
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_summary import decode_summary
+from raftchaos.core.planning.blast_radius import nodes_of, runs_in_blast_radius
 from raftchaos.core.planning.estimate import ProgressEstimate, current_step, estimate_progress
-from raftchaos.core.state import ClusterState
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task

@@ -27,14 +27,14 @@ from raftchaos.agent.scheduler import Scheduler
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.agent.tickets import TrialRelay
 from raftchaos.consensus.replica import ReplicaConfig
-from raftchaos.core import releases
-from raftchaos.core.capability import PROXY_FAULT_TYPES
-from raftchaos.core.commands import RegisterNode
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.health_spans import HealthReading
+from raftchaos.core.fsm import version_gate
+from raftchaos.core.fsm.commands import RegisterNode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.planning.capability import PROXY_FAULT_TYPES
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.ports.components import CommittedEntry
+from raftchaos.core.stats.health import HealthReading
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
@@ -77,7 +77,7 @@ class WatchedState(ReplicatedState):
     def apply(self, entry: CommittedEntry) -> dict[str, Any]:
         """See ReplicatedState."""
         try:
-            releases.check(entry.command, {self._peer.name: self._release})
+            version_gate.check(entry.command, {self._peer.name: self._release})
         except Refused as error:
             self.incompatibility = f"entry {entry.index} of the log is unknown to this release: {error}"
         result = super().apply(entry)

@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from raftchaos import limits
-from raftchaos.core.interfaces import HasFileno
-from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.core.explore.messages import Assignment, TrialReport
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from tests.simulation.process_loop import watched
@@ -99,7 +99,7 @@ class ProxyProcess(FakeDataPlane):
 
 
 class ProxyLink:
-    """Main's side: implements `core.interfaces.ProxyControl` for one life of main."""
+    """Main's side: implements `core.ports.components.ProxyControl` for one life of main."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

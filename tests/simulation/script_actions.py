@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
-from raftchaos.core.commands import CancelTask, DrainNode, PauseTask, ResumeTask
+from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.resolved import (
     ResolvedFault,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from raftchaos.core.history import decode_summary
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.model.reasons.sentences import describe_explanation
 from tests.simulation.cluster import Cluster
 

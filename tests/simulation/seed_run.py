@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from raftchaos.consensus.config import Timeouts
-from raftchaos.core.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
+from raftchaos.core.fsm.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.schedules import Schedule

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.core import commands as c
-from raftchaos.core.history import decode_summary
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.errors import RaftchaosError, Refused
 from tests.simulation.cluster import Cluster
 from tests.simulation.peer import PeerProcess

@@ -11,9 +11,8 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.agent.dealer import SearchCoordinator
 from raftchaos.agent.tickets import TrialRelay
-from raftchaos.core.exploring.search import SearchEngine
-from raftchaos.core.history import decode_summary
-from raftchaos.core.tickets import (
+from raftchaos.core.explore.engine import SearchEngine
+from raftchaos.core.explore.messages import (
     Assignment,
     InjectionCounts,
     NonParticipantCounts,
@@ -23,6 +22,7 @@ from raftchaos.core.tickets import (
     TrialReport,
     TrialToken,
 )
+from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.reasons.search import SearchCrashed
 from raftchaos.model.statuses import TaskStatus, Verdict

@@ -10,15 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.core.commands import (
-    CancelTask,
-    DrainNode,
-    PauseTask,
-    ResumeTask,
-    SaveSchedule,
-    SubmitTask,
-    encode,
-)
+from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask, SaveSchedule, SubmitTask, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.model.resolved import (
     Condition,

@@ -7,8 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from raftchaos.api.tasks_view import find_task
-from raftchaos.core import commands as c
-from raftchaos.core.judging.readings import ProbeSource
+from raftchaos.core.evaluation.samples import ProbeSource
+from raftchaos.core.fsm import commands as c
 from raftchaos.model.explained import explain_verdict
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.resolved import ResolvedOrchestration

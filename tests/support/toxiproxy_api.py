@@ -11,7 +11,7 @@ from yarl import URL
 from raftchaos.agent.proxies import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
+from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec
 from raftchaos.errors import Halted
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host

@@ -16,8 +16,8 @@ import pytest
 
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.analytics.recording import storage
-from raftchaos.core import commands
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm import commands
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import DataCorrupt, UnsupportedFormat
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.process.procfs import read_process

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.agent.called_proxies import ProxyUsageTracker
 from raftchaos.agent.observer import SampleReporter
-from raftchaos.core.commands import UpdateProxies
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import SampleAck, SampleBatch
-from raftchaos.core.measures.cells import LOAD as OF_LOAD
-from raftchaos.core.measures.cells import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
-from raftchaos.core.measures.health_spans import HealthReading
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.evaluation.samples import SampleAck, SampleBatch
+from raftchaos.core.fsm.commands import UpdateProxies
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.health import HealthReading
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
+from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from tests.support.probe_results import FAILURE_BY_OUTCOME
 from tests.verdicts.services import FINE, Answer, Caller, Calls, Life, Service

@@ -26,9 +26,9 @@ from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.readings import HostSampler
 from raftchaos.clock import Clock
-from raftchaos.core.foretold import AnalystReport, LatestComponents
-from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.ports.analyst_report import AnalystReport, LatestComponents
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.model.api.analytics import (
     AnalyticsResponse,

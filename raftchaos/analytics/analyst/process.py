@@ -12,8 +12,8 @@ from raftchaos import limits
 from raftchaos.analytics.analyst.niceness import set_priority
 from raftchaos.analytics.analyst.protocol import TO_MAIN, FromMain, Query, QueryResult, ToMain
 from raftchaos.clock import Clock
-from raftchaos.core.callers import caller_key, caller_queue_class
-from raftchaos.core.foretold import AnalystReport
+from raftchaos.core.fsm.callers import caller_key, caller_queue_class
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.errors import AnalystUnavailable, TooLarge, error_from_code
 from raftchaos.http_server.shares import SlotPool
 from raftchaos.records.frames import encode_frame, frame_receiver

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.foretold import AnalystReport
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.records.record import Record
 
 

@@ -21,7 +21,7 @@ from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
 from raftchaos.analytics.recording.spans import MAX_DELAY_SECONDS, Uptime
 from raftchaos.analytics.series import Series
 from raftchaos.clock import Clock, SystemClock
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.records import formats
 from raftchaos.records.record import from_plain, to_plain

@@ -13,8 +13,8 @@ from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.latencies import LatencyStore
 from raftchaos.analytics.recording.packing import compress_array, decompress_into
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.core.measures.histogram import MAX_COUNT, LogHistogram
+from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 
 GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", "oldest_request_seconds")
 """The metrics that are sampled instead of counted. A bucket reports the mean of their samples."""

@@ -9,7 +9,7 @@ import numpy as np
 
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.names import NO_NAME, NameTable
-from raftchaos.core.measures.cells import DIMENSIONS, RATE_LIMITED, REQUEST, SHAPED, TrafficBucket
+from raftchaos.core.stats.traffic_bucket import DIMENSIONS, RATE_LIMITED, REQUEST, SHAPED, TrafficBucket
 
 EVENTS = 0
 """The column that counts all events."""

@@ -13,8 +13,8 @@ from raftchaos.analytics.recording.events import Batch
 from raftchaos.analytics.recording.histogram import Ints, bucket_indices
 from raftchaos.analytics.recording.latencies import HISTOGRAM_ROWS
 from raftchaos.analytics.recording.names import NO_NAME
-from raftchaos.core.measures.cells import ALL_ENDPOINTS, TrafficBucket
-from raftchaos.core.measures.histogram import BUCKET_COUNT
+from raftchaos.core.stats.histogram import BUCKET_COUNT
+from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, TrafficBucket
 
 _EMPTY_ARRAY: Ints = np.zeros(0, dtype=np.int64)
 _MAX_SPARSE_VALUES = 2_000  # For fewer values, sorting them is faster than counting into an array of all buckets.

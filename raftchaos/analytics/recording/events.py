@@ -11,7 +11,7 @@ import numpy.typing as npt
 
 from raftchaos import limits
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.cells import DIMENSIONS
+from raftchaos.core.stats.traffic_bucket import DIMENSIONS
 from raftchaos.errors import UsageError
 
 MAX_TIMESTAMP: Final = 2**35

@@ -1,4 +1,4 @@
-"""Vectorized operations on the buckets of `raftchaos.core.measures.histogram`, and a compact binary format."""
+"""Vectorized operations on the buckets of `raftchaos.core.stats.histogram`, and a compact binary format."""
 
 from __future__ import annotations
 
@@ -10,14 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.histogram import (
-    BUCKET_COUNT,
-    INDEX_SCALE,
-    MAX_VALUE,
-    MIN_VALUE,
-    bucket_value,
-    quantile_rank,
-)
+from raftchaos.core.stats.histogram import BUCKET_COUNT, INDEX_SCALE, MAX_VALUE, MIN_VALUE, bucket_value, quantile_rank
 from raftchaos.errors import DataCorrupt
 
 Ints = npt.NDArray[np.int64]

@@ -10,7 +10,7 @@ import numpy as np
 
 from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints, SparseHistogram, pack, unpack
-from raftchaos.core.measures.histogram import BUCKET_COUNT
+from raftchaos.core.stats.histogram import BUCKET_COUNT
 
 HISTOGRAM_ROWS: Final = 1 + limits.MAX_LATENCY_ENDPOINTS
 """The histograms per time bucket. Row 0 covers all events, and each other row one of the busiest endpoints."""

@@ -27,7 +27,7 @@ from raftchaos.analytics.recording.buckets import GAUGES, Ring
 from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.histogram import Ints, quantile
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.cells import ALL_ENDPOINTS, DIMENSIONS, REQUEST
+from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
 from raftchaos.errors import NotFound
 from raftchaos.model.events import EventType
 from raftchaos.model.runs import RunStatus

@@ -9,7 +9,7 @@ import numpy as np
 from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.series import Floats
-from raftchaos.core.measures.cells import OTHER
+from raftchaos.core.stats.traffic_bucket import OTHER
 
 NO_NAME = -1
 """The ID of the empty name, which means that an event has no value in this dimension."""

@@ -10,8 +10,8 @@ import msgpack
 import numpy as np
 
 from raftchaos.analytics.relations.measured import RequestSample
-from raftchaos.core.measures.cells import CONTROL, SAMPLED, TrafficBucket
-from raftchaos.core.measures.histogram import LogHistogram, bucket_value
+from raftchaos.core.stats.histogram import LogHistogram, bucket_value
+from raftchaos.core.stats.traffic_bucket import CONTROL, SAMPLED, TrafficBucket
 
 _MAX_SECONDS: Final = 3_600  # An hour of both groups takes 2 MiB.
 

@@ -31,8 +31,8 @@ from raftchaos.api.toxiproxy.errors import (
     toxic_not_found,
 )
 from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS, Toxic, parse_toxic, with_attributes
-from raftchaos.core.caller_proxies import ToxiproxyBackend, UnmanagedFaultBackend
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Refused
 
 _DISABLED_LABEL = "disabled"

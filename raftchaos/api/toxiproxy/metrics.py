@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

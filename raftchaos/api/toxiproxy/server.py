@@ -18,7 +18,7 @@ from raftchaos.api.server import listen_error
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, exposition
-from raftchaos.core.caller_proxies import ToxiproxyBackend, UnmanagedFaultBackend
+from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
 from raftchaos.http_server.port import HttpServer

@@ -21,7 +21,7 @@ from raftchaos.api.toxiproxy.errors import (
     object_fields,
     string_field,
 )
-from raftchaos.core.caller_proxies import RequestedFault
+from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import parse_model_or_raise

@@ -19,7 +19,7 @@ from typing import Final
 
 from raftchaos.consensus.pysyncobj_adapter import Message, Role, now
 from raftchaos.consensus.raft.state import LONG_AGO, RaftState
-from raftchaos.core.interfaces import needs_new_cluster
+from raftchaos.core.ports.components import needs_new_cluster
 from raftchaos.errors import HostEnvironmentError
 
 logger = logging.getLogger(__name__)

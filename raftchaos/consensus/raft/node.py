@@ -22,7 +22,7 @@ from raftchaos.consensus.raft.snapshots import Snapshots
 from raftchaos.consensus.raft.state import Network, RaftOwner, RaftState
 from raftchaos.consensus.raft.state_machine import ReplicatedCommands
 from raftchaos.consensus.storage.journal import MemoryJournal
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.ports.components import CommittedEntry
 
 _REQUEST_TYPES = ("append_entries", "ping", "pre_vote", "request_vote")
 _MESSAGES_WITHOUT_TICK = ("ping", "next_node_idx")

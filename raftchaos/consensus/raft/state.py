@@ -11,7 +11,7 @@ from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.entries import Configuration
 from raftchaos.consensus.pysyncobj_adapter import Message, Outgoing, PySyncObjRaft, Role
 from raftchaos.consensus.storage.journal import MemoryJournal
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.ports.components import CommittedEntry
 
 LONG_AGO: Final = -math.inf
 

@@ -24,7 +24,7 @@ class ReplicatedCommands(SyncObjConsumer):
 
     @replicated
     def apply_command(self, request_id: str, wall_ms: int, command: bytes) -> None:
-        """Apply a command of `core.commands` to the state machine.
+        """Apply a command of `core.fsm.commands` to the state machine.
 
         Args:
             request_id: The caller's id, by which the state machine recognizes a repeated command.

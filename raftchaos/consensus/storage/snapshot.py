@@ -17,7 +17,7 @@ class Snapshot(Record, frozen=True):
     configuration: Configuration
     """The members as of `last_entry`."""
     state: bytes
-    """The state machine's own serialization; `core.snapshot` defines its format."""
+    """The state machine's own serialization; `core.fsm.snapshot` defines its format."""
 
     @property
     def index(self) -> int:

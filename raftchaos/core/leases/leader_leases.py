@@ -17,9 +17,9 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.answers import clip
-from raftchaos.core.commands import Command, NodeActive, NodeDegraded, NodeFailed
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.commands import Command, NodeActive, NodeDegraded, NodeFailed
+from raftchaos.core.fsm.results import clip
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.records.record import Count, PeerMessage, Texts

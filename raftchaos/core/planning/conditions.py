@@ -5,10 +5,10 @@ A condition is evaluated once, when the step is planned. Later leaders read the 
 
 from __future__ import annotations
 
-from raftchaos.core.judging.steady_state import Evaluator
-from raftchaos.core.judging.verdict import effect_count
+from raftchaos.core.evaluation.evaluator import Evaluator
+from raftchaos.core.evaluation.verdict import effect_count
+from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.planning.estimate import step_status
-from raftchaos.core.progress import Progress
 from raftchaos.model.conditions import EarlierStep
 from raftchaos.model.conditions import evaluate_condition as holds
 from raftchaos.model.judged import StoredProbeSummary

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftchaos.core.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
+from raftchaos.core.fsm.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
 from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core import reasons
-from raftchaos.core.commands import CallHooks, Command, FinishTask, PlanRuns, WindDownTask
-from raftchaos.core.planning.plan_modes import PlanningRound
-from raftchaos.core.progress import Progress
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import CallHooks, Command, FinishTask, PlanRuns, WindDownTask
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.core.planning.modes import PlanningRound
 from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.execution import StartHookFailed
 from raftchaos.model.reasons.explanation import Explanation
@@ -32,7 +32,7 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Comma
     # A start hook may have silenced alerts, so the end hooks must follow even if no fault did.
     has_begun = task.started_ms or task.hooks_at is not None
     finish_command = next((command for command in planned if isinstance(command, FinishTask)), None)
-    no_step_ran = all(run.reason == reasons.CONDITION_FALSE for run in progress.runs)
+    no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
     if no_step_ran and any(isinstance(command, PlanRuns) for command in planned):
         at = HookAt.START
     elif finish_command is not None and has_begun and not round_.state.halted:

@@ -8,18 +8,18 @@ in sorted order, so equal states give equal plans.
 from __future__ import annotations
 
 from raftchaos import limits
-from raftchaos.core import reasons
-from raftchaos.core.commands import Command, FinishTask, JudgeStep, RecordFindings, SkipRun, WindDownTask
-from raftchaos.core.counting import runs_in_blast_radius
-from raftchaos.core.exploring.one_by_one import findings_of
-from raftchaos.core.judging.parts import unevaluated_windows
-from raftchaos.core.judging.steady_state import Evaluator
-from raftchaos.core.judging.verdict import not_reverted
-from raftchaos.core.planning import timing
+from raftchaos.core.evaluation.evaluator import Evaluator
+from raftchaos.core.evaluation.verdict import not_reverted
+from raftchaos.core.evaluation.windows import unevaluated_windows
+from raftchaos.core.explore.sequential import findings_of
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import Command, FinishTask, JudgeStep, RecordFindings, SkipRun, WindDownTask
+from raftchaos.core.fsm.progress import Progress, SlotState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning import modes
+from raftchaos.core.planning.blast_radius import runs_in_blast_radius
 from raftchaos.core.planning.hooks import gate_on_hooks
-from raftchaos.core.planning.plan_modes import PlanningRound, next_commands, plan_finish, skip_reason
-from raftchaos.core.progress import Progress, SlotState
-from raftchaos.core.state import ClusterState
+from raftchaos.core.planning.modes import PlanningRound, next_commands, plan_finish, skip_reason
 from raftchaos.model.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import HookAt, ProbePhase
@@ -150,7 +150,7 @@ def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
     """
     since_ms = round_.now_ms - int(limits.HALT_COMMIT_TIMEOUT * 1000)
     return any(
-        run.status is RunStatus.INTERRUPTED and run.reason == reasons.HALTED and run.ended_ms > since_ms
+        run.status is RunStatus.INTERRUPTED and run.reason == run_reasons.HALTED and run.ended_ms > since_ms
         for run in progress.runs
     )
 
@@ -163,10 +163,10 @@ def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
         if run.status is not RunStatus.PLANNED:
             continue
         reason = "" if is_leader_assigned or run.node == ANY_NODE else skip_reason(round_.state.nodes, run.node)
-        if not reason and timing.is_offer_expired(round_.state, round_.now_ms, run):
+        if not reason and modes.is_offer_expired(round_.state, round_.now_ms, run):
             step = progress.task.orchestration.steps[run.id.step]
             may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
-            reason = reasons.REPLACED if may_retarget else reasons.NOT_REQUESTED
+            reason = run_reasons.REPLACED if may_retarget else run_reasons.NOT_REQUESTED
         if reason:
             commands.append(SkipRun(round_.state.term, str(run.id), reason))
     return commands

@@ -23,7 +23,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.address import HTTPS, format_address, parse_service
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal.records import UndoStep

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.core.answers import join_names
+from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import InjectionFailed, NotFound
 from raftchaos.faults.base import CatalogueFault, Host, NodeContext, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep

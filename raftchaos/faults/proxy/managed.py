@@ -11,8 +11,8 @@ from typing import Any
 
 from msgspec import to_builtins
 
-from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.proxied import FaultSpec
+from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_spec import FaultSpec
 from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import CatalogueFault, EndedInjections, Fault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep

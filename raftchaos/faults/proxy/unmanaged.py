@@ -22,9 +22,9 @@ from msgspec import ValidationError, convert
 
 from raftchaos import limits
 from raftchaos.clock import Clock
-from raftchaos.core.caller_proxies import RequestedFault
-from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
+from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec
+from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import FaultRefused, RaftchaosError, Refused
 from raftchaos.faults.proxy.managed import data_plane_key, encode_for_proxy
 from raftchaos.faults.reaper.pid_watch import process_start_time

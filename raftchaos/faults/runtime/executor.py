@@ -16,8 +16,8 @@ from typing import Final, Protocol
 
 from raftchaos import limits
 from raftchaos.clock import Clock
-from raftchaos.core import reasons
-from raftchaos.core.interfaces import RevertResult
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.ports.components import RevertResult
 from raftchaos.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
@@ -70,7 +70,7 @@ class ReaperState(Protocol):
 
 
 class FaultExecutor:
-    """The implementation of `raftchaos.core.interfaces.RunExecutor`.
+    """The implementation of `raftchaos.core.ports.components.RunExecutor`.
 
     Raises `DataCorrupt` if the undo journal is damaged.
     """
@@ -364,7 +364,7 @@ class FaultExecutor:
     async def _wait_for_recovery(self, run: str, injections: Sequence[Injection]) -> None:
         """End a one-shot run once the targets that it terminated are serving again."""
         await wait_for_recovery(injections, self._clock)
-        self._report_early_end(run, reasons.TARGET_RECOVERED)
+        self._report_early_end(run, run_reasons.TARGET_RECOVERED)
 
     async def _pulse(self, run: str, injection: Injection, permit: Callable[[], float]) -> None:
         """Inject and revert a fault according to its beats, until canceled or until either fails."""

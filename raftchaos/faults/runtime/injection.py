@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.core.answers import join_names
+from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
 from raftchaos.faults.journal.records import Effects, UndoStep

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.clock import Clock
-from raftchaos.core import reasons
+from raftchaos.core.fsm import run_reasons
 from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import EndedInjections, Fault
 from raftchaos.faults.process import pods
@@ -137,7 +137,7 @@ class ReplacementMonitor:
             for run, targets in list(self.runs.items()):
                 # A revert may have begun during the check.
                 if await self._was_replaced(targets) and run in self.runs:
-                    self._end_run(run, reasons.REPLACED)
+                    self._end_run(run, run_reasons.REPLACED)
 
     async def awaits_replacement_pod(self, run: str) -> bool:
         """Return whether a run's pod has exited, so that the run moves on instead of failing with its fault."""

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, TypeVar
 
 from raftchaos import limits
-from raftchaos.core.interfaces import ProxyControl
+from raftchaos.core.ports.components import ProxyControl
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.base import Fault, NodeContext
 from raftchaos.faults.proxy.managed import find_tls_passthrough_proxies

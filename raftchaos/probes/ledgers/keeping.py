@@ -12,7 +12,7 @@ from typing import Final
 import aiohttp
 
 from raftchaos import limits
-from raftchaos.core.measures.ledger import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
+from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.http_client import describe_connect_error
 from raftchaos.model.ledger import protocol_of
 from raftchaos.model.probe_failures import (

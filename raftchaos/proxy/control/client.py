@@ -19,9 +19,9 @@ from typing import Any, Self, TypeVar
 from msgspec import ValidationError, convert, to_builtins
 
 from raftchaos import limits
-from raftchaos.core.interfaces import HasFileno
-from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.core.explore.messages import Assignment, TrialReport
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.files import short_socket_path
 from raftchaos.model.proxy_statistics import ProxyStatistics

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.proxied import NODE_LEASE, BootTime, LeaseName, ProxySpec
-from raftchaos.core.tickets import Assignment
+from raftchaos.core.explore.messages import Assignment
+from raftchaos.core.ports.proxy_spec import NODE_LEASE, BootTime, LeaseName, ProxySpec
 from raftchaos.records.record import Record
 
 
@@ -74,4 +74,4 @@ class Telemetry(ControlMessage, frozen=True):
     said: list[tuple[int, str]]
     """The level and the text of each log line."""
     traffic: dict[str, Any]
-    """The packed totals since the process started (`raftchaos.core.measures.traffic`)."""
+    """The packed totals since the process started (`raftchaos.core.stats.traffic_totals`)."""

@@ -21,7 +21,7 @@ from msgspec import ValidationError
 
 from raftchaos import limits, logs
 from raftchaos._version import VERSION
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
 from raftchaos.files import short_socket_path
 from raftchaos.proxy.control.client import ControlChannel, close_all

@@ -24,10 +24,10 @@ from msgspec import structs
 from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.clock import Backoff, Clock
-from raftchaos.core.interfaces import HasFileno
-from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.core.explore.messages import Assignment, TrialReport
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.control.client import ProxyClient
@@ -147,7 +147,7 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class ProxySupervisor:
-    """Implements `raftchaos.core.interfaces.ProxyControl` with a real proxy process.
+    """Implements `raftchaos.core.ports.components.ProxyControl` with a real proxy process.
 
     The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
     because a restart would break the connections of real clients. The effects that a lost process had reported up to

@@ -18,8 +18,8 @@ from typing import Any, ClassVar, Final, NamedTuple, Self
 from msgspec import convert
 
 from raftchaos import limits
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
+from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.pod_probes import KubeletProbe
 from raftchaos.model.proxy_faults import proxy_fault_type

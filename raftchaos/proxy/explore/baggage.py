@@ -13,7 +13,7 @@ from typing import Final
 from urllib.parse import unquote_to_bytes
 from zlib import crc32
 
-from raftchaos.core.tickets import TrialToken
+from raftchaos.core.explore.messages import TrialToken
 from raftchaos.proxy.protocols.http1.parser import HeaderFields, RequestHead
 
 REWRITTEN: Final = (-1, b"")

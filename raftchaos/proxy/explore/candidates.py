@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.core.tickets import InjectionCounts
+from raftchaos.core.explore.messages import InjectionCounts
 from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.problem_text import format_problem

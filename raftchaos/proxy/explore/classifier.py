@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.core.tickets import ResponseClass
+from raftchaos.core.explore.messages import ResponseClass
 from raftchaos.proxy.protocols.http1.parser import HEAD_END, AmbiguousLengthError, ChunkedBody
 from raftchaos.proxy.stats.counters import endpoint_of
 

@@ -17,8 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import OTHER
-from raftchaos.core.tickets import (
+from raftchaos.core.explore.messages import (
     WILDCARD,
     Assignment,
     EndpointAssignment,
@@ -29,6 +28,7 @@ from raftchaos.core.tickets import (
     TrialToken,
     endpoint_families,
 )
+from raftchaos.core.stats.traffic_bucket import OTHER
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.weak_spots import PROBE_HEADER, Exploration
 from raftchaos.proxy.engine.hash_random import RandomSequence

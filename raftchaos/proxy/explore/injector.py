@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from raftchaos import limits
-from raftchaos.core.tickets import ProxyObservation
+from raftchaos.core.explore.messages import ProxyObservation
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import SHAPED
+from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.proxy_faults.bandwidth import BandwidthParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic

@@ -13,8 +13,8 @@ from typing import ClassVar, Final, TypeVar
 from msgspec import structs
 
 from raftchaos import limits
-from raftchaos.core.proxied import ProxySpec
-from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.core.explore.messages import Assignment, TrialReport
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.proxy_faults.explore import ExploreParameters
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault

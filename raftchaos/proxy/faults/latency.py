@@ -10,7 +10,7 @@ import math
 from typing import ClassVar
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import SHAPED
+from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.proxy_faults.latency import LatencyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw

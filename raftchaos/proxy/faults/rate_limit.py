@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import ClassVar
 
-from raftchaos.core.measures.cells import RATE_LIMITED
+from raftchaos.core.stats.traffic_bucket import RATE_LIMITED
 from raftchaos.model.proxy_faults.rate_limit import RateLimitParameters
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey, path_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import SHAPED
+from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.proxy_faults.slicer import SlicerParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks

@@ -26,7 +26,7 @@ from raftchaos.address import (
     parse_address,
     parse_port_range,
 )
-from raftchaos.core.proxied import AnnouncedServers, ClusterSpec
+from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
 from raftchaos.errors import RaftchaosError, UnsupportedFormat
 from raftchaos.proxy.protocols.address_rewrite import AddressRewriter, HostPort
 from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter

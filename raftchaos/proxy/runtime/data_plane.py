@@ -15,8 +15,8 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.clock import Clock
-from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Assignment, TrialReport, merge_reports
+from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
+from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import UnsupportedFormat, UsageError
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.delay_queue import BufferBudget

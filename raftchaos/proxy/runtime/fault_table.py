@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec
+from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec
+from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.errors import FaultRefused
 from raftchaos.model.parameters import Pulse
 from raftchaos.proxy.engine.toxic import TrafficFault

@@ -20,7 +20,7 @@ from typing import Final, Protocol, cast
 from raftchaos import limits
 from raftchaos.address import format_address, parse_service
 from raftchaos.clock import Clock
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_services import UpstreamTls
 from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path

@@ -19,7 +19,7 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 
 from raftchaos import limits
 from raftchaos.address import parse_service
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""

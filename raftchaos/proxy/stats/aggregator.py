@@ -1,6 +1,6 @@
 """Aggregates the counters of all proxies into one traffic bucket per second.
 
-A traffic bucket (`raftchaos.core.measures.cells`) holds the request counts, errors and latency histograms of one
+A traffic bucket (`raftchaos.core.stats.traffic_bucket`) holds the request counts, errors and latency histograms of one
 second. The aggregator also keeps running totals since the start of the process. Both limit the number of distinct
 names, and count the rest as `OTHER`.
 """
@@ -12,7 +12,9 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import (
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.operations import OTHER_OPERATIONS, Operation, merge_operations, sort_by_requests
+from raftchaos.core.stats.traffic_bucket import (
     ALL_ENDPOINTS,
     CONTROL,
     OTHER,
@@ -24,9 +26,7 @@ from raftchaos.core.measures.cells import (
     RequestTotals,
     TrafficBucket,
 )
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.measures.operations import OTHER_OPERATIONS, Operation, merge_operations, sort_by_requests
-from raftchaos.core.measures.traffic import TrafficTotals, status_class
+from raftchaos.core.stats.traffic_totals import TrafficTotals, status_class
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.stats.counters import STATUS_STRIDE, OutcomeCounts, SecondCounters, is_failure
 from raftchaos.proxy.stats.effects import Effects

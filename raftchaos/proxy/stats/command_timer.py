@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 
 from raftchaos import limits
-from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.core.stats.operations import OTHER_OPERATIONS
 from raftchaos.proxy.stats.counters import SecondCounters
 
 

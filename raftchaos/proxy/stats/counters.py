@@ -19,8 +19,8 @@ from math import ceil, log
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import OTHER, REQUEST
-from raftchaos.core.measures.histogram import INDEX_SCALE, MIN_VALUE, bucket_index
+from raftchaos.core.stats.histogram import INDEX_SCALE, MIN_VALUE, bucket_index
+from raftchaos.core.stats.traffic_bucket import OTHER, REQUEST
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.protocols.http1.parser import RequestHead

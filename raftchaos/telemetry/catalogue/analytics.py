@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core.foretold import COMPONENTS, EXHAUSTIBLE_RESOURCES, FORECAST_FAILURE_REASONS, FORECAST_METRICS
-from raftchaos.core.measures.health import COMPONENT_SCALES, TOTAL
+from raftchaos.core.ports.analyst_report import (
+    COMPONENTS,
+    EXHAUSTIBLE_RESOURCES,
+    FORECAST_FAILURE_REASONS,
+    FORECAST_METRICS,
+)
+from raftchaos.core.stats.health import COMPONENT_SCALES, TOTAL
 from raftchaos.model.api.analytics import AnomalyType
 from raftchaos.model.events import EventType
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric

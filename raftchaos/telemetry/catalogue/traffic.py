@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core.measures.traffic import PROTOCOLS, STATUSES
+from raftchaos.core.stats.traffic_totals import PROTOCOLS, STATUSES
 from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
 
 LATENCY_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos import limits
 from raftchaos.agent.records import LocalRunPhase
-from raftchaos.core.progress import slot_of
+from raftchaos.core.fsm.progress import slot_of
 from raftchaos.model.runs import RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.ports.components import CommittedEntry
 from tests.simulation.checks.fault_check import SLACK, overdue
 
 if TYPE_CHECKING:

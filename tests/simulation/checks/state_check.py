@@ -6,10 +6,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.core import commands as c
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.invariants import check
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.invariants import check
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.statuses import ConcurrencyPolicy, CoordinationMode

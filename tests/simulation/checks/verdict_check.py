@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.core.history import decode_summary
+from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from tests.simulation.service import ASKED_EVERY, PROBE
 

@@ -12,12 +12,12 @@ from raftchaos.agent.agent import Agent
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.clock import SystemClock
-from raftchaos.core.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.meter import Meter
-from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host

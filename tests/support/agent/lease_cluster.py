@@ -10,11 +10,11 @@ from raftchaos.agent.leader import Leader, Planner
 from raftchaos.agent.lease_keeper import LeaseRenewer
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import Command, RegisterNode, decode
-from raftchaos.core.interfaces import ProposalResult
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.commands import Command, RegisterNode, decode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.components import ProposalResult
 from raftchaos.errors import NoQuorum, OutcomeUnknown
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.virtual_time import VirtualClock

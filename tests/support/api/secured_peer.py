@@ -15,7 +15,7 @@ import aiohttp
 from raftchaos.api import ApiServer
 from raftchaos.api.callers import ListenerPolicy
 from raftchaos.clock import SystemClock
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.tls import PeerTlsContexts, client_context

@@ -12,7 +12,7 @@ from typing import Any
 from raftchaos.clock import SystemClock
 from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core.interfaces import CommittedEntry, ReplicatedLog
+from raftchaos.core.ports.components import CommittedEntry, ReplicatedLog
 from raftchaos.errors import Conflict
 from raftchaos.subprocesses.launch import free_port
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica

@@ -32,7 +32,7 @@ from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.transport.messages import validate
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.ports.components import CommittedEntry
 
 
 def command_entry(request_id: str, index: int, term: int) -> LogEntry:

@@ -15,12 +15,12 @@ import random
 from collections.abc import Callable
 
 from raftchaos import limits
-from raftchaos.core.applying.apply import EntryContext
-from raftchaos.core.applying.apply import apply as core_apply
-from raftchaos.core.commands import Command, LeaderStarted, NodeFailed, RegisterNode
+from raftchaos.core.apply.dispatch import EntryContext
+from raftchaos.core.apply.dispatch import apply as core_apply
+from raftchaos.core.fsm.commands import Command, LeaderStarted, NodeFailed, RegisterNode
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, WaitingPing
 from raftchaos.core.leases.node_lease import LeaseChange, NodeLease
-from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import NodeStatus
 
 NODE = "n1"

@@ -9,13 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftchaos.core import commands as c
-from raftchaos.core.asking import assigned_nodes
-from raftchaos.core.callers import Caller
-from raftchaos.core.history import FinishedTask, decode_summary
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.invariants import check
-from raftchaos.core.judging.readings import (
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
     ProbeSample,
@@ -23,10 +18,15 @@ from raftchaos.core.judging.readings import (
     SampleSource,
     TaskSample,
 )
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.cells import PendingRequests
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.invariants import check
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.task_summary import FinishedTask, decode_summary
 from raftchaos.core.planning.planner import plan
+from raftchaos.core.planning.probe_assignment import assigned_nodes
+from raftchaos.core.ports.components import CommittedEntry
+from raftchaos.core.stats.traffic_bucket import PendingRequests
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.resolved import (
     ResolvedFault,

@@ -14,8 +14,8 @@ from random import Random
 from typing import NamedTuple, Protocol
 
 from raftchaos import limits
-from raftchaos.core.exploring.search import SearchEngine
-from raftchaos.core.tickets import (
+from raftchaos.core.explore.engine import SearchEngine
+from raftchaos.core.explore.messages import (
     Assignment,
     InjectionCounts,
     NonParticipantCounts,

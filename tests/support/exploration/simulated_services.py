@@ -9,7 +9,7 @@ from math import inf
 from random import Random
 from typing import Any, NamedTuple
 
-from raftchaos.core.tickets import ResponseClass
+from raftchaos.core.explore.messages import ResponseClass
 from raftchaos.model.weak_spots import Candidate, Exploration, FaultSet
 from tests.support.exploration.search_driver import ServiceResponse
 

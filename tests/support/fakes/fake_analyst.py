@@ -13,7 +13,7 @@ from raftchaos.records.record import pack, unpack
 
 
 class FakeAnalyst:
-    """Implements `core.services.AnalystServices`."""
+    """Implements `core.ports.api_backend.AnalystServices`."""
 
     def __init__(self, folder: Path, node: str, clock: Clock) -> None:
         self.desk = AnalystService(folder, node, clock)

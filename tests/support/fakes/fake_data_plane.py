@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftchaos.clock import Clock
-from raftchaos.core.interfaces import HasFileno
-from raftchaos.core.proxied import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
-from raftchaos.core.tickets import Assignment, TrialReport
+from raftchaos.core.explore.messages import Assignment, TrialReport
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import NotFound, Refused
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
 
 class FakeDataPlane:
-    """Implements `core.interfaces.ProxyControl`. Use `faults` to inspect it and `touch` to simulate traffic."""
+    """Implements `core.ports.components.ProxyControl`. Use `faults` to inspect it and `touch` to simulate traffic."""
 
     def __init__(self, clock: Clock, socket_path: str = "/nonexistent/proxy.sock") -> None:
         self._clock = clock

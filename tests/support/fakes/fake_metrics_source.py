@@ -7,16 +7,16 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from raftchaos.core import commands
-from raftchaos.core.commands import Command
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.interfaces import CommittedEntry, ReplicaMetrics, ReplicaStatus
+from raftchaos.core.fsm import commands
+from raftchaos.core.fsm.commands import Command
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.leases.node_lease import NodeLease
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.health import compute_health
-from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.core.service_records import DriftReport, PeerHealth
-from raftchaos.core.state import ClusterState, HaltRecord
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.ports.api_backend import DriftReport, PeerHealth
+from raftchaos.core.ports.components import CommittedEntry, ReplicaMetrics, ReplicaStatus
+from raftchaos.core.stats.health import compute_health
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import Quorum
 from raftchaos.model.api.faults import ActiveFault

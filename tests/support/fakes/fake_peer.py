@@ -9,19 +9,26 @@ from typing import Any
 
 from raftchaos.api import ApiServer, EventFeed
 from raftchaos.client import Client, Credentials
-from raftchaos.core import commands
-from raftchaos.core.backup import Backup
-from raftchaos.core.backup import encode as encode_backup
-from raftchaos.core.callers import CALLER, Caller
-from raftchaos.core.commands import Command
-from raftchaos.core.interfaces import CommittedEntry, DryRunDetails, ProposalResult, ReplicaStatus
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.measures.health import compute_health
-from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.core.service_records import EventGap, EventId, FanoutResult, PeerHealth, ProxyRecord
-from raftchaos.core.services import AnalystServices, raise_for_result
-from raftchaos.core.state import ClusterState, HaltRecord
-from raftchaos.core.task_records import TaskRecord
+from raftchaos.core.fsm import commands
+from raftchaos.core.fsm.backup import Backup
+from raftchaos.core.fsm.backup import encode as encode_backup
+from raftchaos.core.fsm.callers import CALLER, Caller
+from raftchaos.core.fsm.commands import Command
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.core.fsm.task_history import TaskRecord
+from raftchaos.core.ports.api_backend import (
+    AnalystServices,
+    EventGap,
+    EventId,
+    FanoutResult,
+    PeerHealth,
+    ProxyRecord,
+    raise_for_result,
+)
+from raftchaos.core.ports.components import CommittedEntry, DryRunDetails, ProposalResult, ReplicaStatus
+from raftchaos.core.stats.health import compute_health
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
 from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.api.access import AuditLine, IssuedToken

@@ -15,7 +15,7 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.clock import Clock, SystemClock
 from raftchaos.consensus.notify import Waiters
-from raftchaos.core.interfaces import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
+from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.model.api.cluster import Quorum
 
@@ -97,7 +97,7 @@ class InMemoryNetwork:
 
 
 class InMemoryReplica:
-    """An in-memory replica. Implements `core.interfaces.ReplicatedLog`."""
+    """An in-memory replica. Implements `core.ports.components.ReplicatedLog`."""
 
     def __init__(self, name: str, machine: StateMachine, network: InMemoryNetwork, *, voter: bool = True) -> None:
         self.name = name

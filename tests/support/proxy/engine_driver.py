@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.faults import FAULTS as CATALOGUE
 from raftchaos.model.fitting import parse_model_or_raise
 from raftchaos.proxy.engine.commands import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from raftchaos.core.proxied import ProxySpec
-from raftchaos.core.tickets import Assignment, EndpointAssignment, TrialReport, TrialToken
+from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TrialReport, TrialToken
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.proxy.explore.baggage import TrialHeaderCodec
 from raftchaos.proxy.faults.explore import Explore

@@ -13,7 +13,7 @@ from typing import Any, Self
 
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.journal.plan import StepOutcome, UndoPass
 from raftchaos.model.faults import FAULTS

@@ -10,17 +10,13 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.api.reports import merge_report
-from raftchaos.core import history, reasons
-from raftchaos.core.judging.readings import (
-    ProbeSample,
-    ProbeSource,
-    TaskSample,
-)
-from raftchaos.core.judging.verdict import conclude
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.progress import Progress
-from raftchaos.core.service_records import FanoutResult
-from raftchaos.core.task_records import TaskRecord, TaskWithRuns, TrafficSecond, build_record
+from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.evaluation.verdict import conclude
+from raftchaos.core.fsm import run_reasons, task_summary
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.core.fsm.task_history import TaskRecord, TaskWithRuns, TrafficSecond, build_record
+from raftchaos.core.ports.api_backend import FanoutResult
+from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.judged import BreachLocation, Evaluation, StoredAssertionResult
@@ -149,12 +145,12 @@ def _runs(finished_task: Task, last_step_seconds: int) -> tuple[Run, ...]:
 
 def _finish_task(
     finished_task: Task, last_step_seconds: int, evaluation: Evaluation
-) -> tuple[int, history.FinishedTask]:
+) -> tuple[int, task_summary.FinishedTask]:
     """Return the end time and the summary of a task."""
     ended_ms = START_MS + (44 + last_step_seconds) * 1000
     progress = Progress(finished_task, list(_runs(finished_task, last_step_seconds)))
-    return ended_ms, history.decode_summary(
-        history.summarize(progress, conclude(progress, evaluation), evaluation, ended_ms)
+    return ended_ms, task_summary.decode_summary(
+        task_summary.summarize(progress, conclude(progress, evaluation), evaluation, ended_ms)
     )
 
 
@@ -203,7 +199,7 @@ def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
         start_ms + 20,
         start_ms + (last_step_seconds if step else 30) * 1000,
         30.0,
-        reasons.STEADY_STATE_BREACHED if is_interrupted else "",
+        run_reasons.STEADY_STATE_BREACHED if is_interrupted else "",
         ({"touched": touched, "requests": 1500},),
     )
 

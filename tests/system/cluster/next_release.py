@@ -21,11 +21,11 @@ if DIFFERENT == "snapshot":
 
 from raftchaos.agent.this_peer import PeerContext  # noqa: E402 - after the version and the limits
 from raftchaos.cli.main import main  # noqa: E402
-from raftchaos.core import answers, commands, releases, snapshot  # noqa: E402
-from raftchaos.core.answers import CommandResult  # noqa: E402
-from raftchaos.core.applying import apply  # noqa: E402
-from raftchaos.core.applying.draft import Transaction  # noqa: E402
-from raftchaos.core.interfaces import ProposalResult  # noqa: E402
+from raftchaos.core.apply import dispatch as apply_dispatch  # noqa: E402
+from raftchaos.core.apply.transaction import Transaction  # noqa: E402
+from raftchaos.core.fsm import commands, results, snapshot, version_gate  # noqa: E402
+from raftchaos.core.fsm.results import CommandResult  # noqa: E402
+from raftchaos.core.ports.components import ProposalResult  # noqa: E402
 
 
 class NoteNode(commands.Command, frozen=True):
@@ -40,7 +40,7 @@ def note_node(draft: Transaction, command: NoteNode) -> CommandResult:
     """What it does to the state."""
     node = draft.nodes[command.name]
     draft.nodes.put(node.name, replace(node, labels={**node.labels, "note": command.note}))
-    return answers.ok()
+    return results.ok()
 
 
 write = PeerContext.write
@@ -54,10 +54,10 @@ async def note_and_drain(self: PeerContext, command: commands.Command, request_i
 
 
 commands.KINDS[NoteNode.kind] = NoteNode
-apply.HANDLERS[NoteNode] = note_node
+apply_dispatch.HANDLERS[NoteNode] = note_node
 PeerContext.write = note_and_drain  # type: ignore[method-assign]
 if DIFFERENT == "hasty":
-    releases.check = lambda *_: None
+    version_gate.check = lambda *_: None
 if DIFFERENT == "snapshot":
     snapshot.VERSION += 1  # type: ignore[misc]
 

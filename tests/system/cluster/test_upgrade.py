@@ -15,7 +15,7 @@ import pytest
 
 from raftchaos.consensus.entries import APPLY_COMMAND, Call
 from raftchaos.consensus.storage import bootstrap
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from tests.support.processes.cluster_driver import (
     ApiError,
     Cluster,

@@ -20,8 +20,8 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.core.tickets import Assignment, ResponseClass, TrialReport
+from raftchaos.core.explore.messages import Assignment, ResponseClass, TrialReport
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.http_client import http_session
 from raftchaos.proxy.control.supervisor import ProxySupervisor

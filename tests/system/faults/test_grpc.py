@@ -17,7 +17,7 @@ import pytest
 from raftchaos.address import format_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.engine_driver import complete_parameters
 from tests.support.proxy.process_driver import boot_time

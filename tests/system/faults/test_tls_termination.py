@@ -21,7 +21,7 @@ from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_termination import check_certificate
 from raftchaos.proxy.control.supervisor import ProxySupervisor

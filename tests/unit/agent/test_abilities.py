@@ -14,9 +14,9 @@ from raftchaos.agent.abilities import CapabilityChecker, CapabilityRequest, Capa
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS
 from raftchaos.clock import SystemClock
-from raftchaos.core.interfaces import DryRunDetails
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import DryRunDetails
 from raftchaos.errors import NotFound, Refused
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.resolved import (

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import reasons
-from raftchaos.core.commands import CancelTask, NodeFailed, PauseTask, PlanRuns
-from raftchaos.core.interfaces import RevertResult
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import CancelTask, NodeFailed, PauseTask, PlanRuns
+from raftchaos.core.ports.components import RevertResult
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.model.api.faults import ActiveFault
@@ -205,7 +205,7 @@ async def test_a_run_at_what_takes_the_place_of_a_target_waits_until_that_is_the
     run = await cluster.task(retarget=True)
     await until(status_is(node, run, ACTIVE))
     with monkeypatch.context() as replaced:
-        replaced.setattr(node.executor, "early_end_reasons", lambda: {str(run): reasons.REPLACED})
+        replaced.setattr(node.executor, "early_end_reasons", lambda: {str(run): run_reasons.REPLACED})
         replaced.setattr(type(node.executor.fault("latency")), "resolve", is_gone)
         await until(status_is(node, run, INTERRUPTED))
         following = run._replace(attempt=2)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.agent.called_proxies import ProxyUsageTracker
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 
 
 def test_a_proxy_counts_at_once_and_for_at_least_a_minute() -> None:

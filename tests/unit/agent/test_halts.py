@@ -11,7 +11,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.agent.halts import HaltMessage
-from raftchaos.core.commands import Resume
+from raftchaos.core.fsm.commands import Resume
 from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.model.runs import RunStatus
 from raftchaos.records.files import read_record, write_record

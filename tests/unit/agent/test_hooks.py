@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 
 from raftchaos.agent.hooks import HookRunner
-from raftchaos.core.commands import CallHooks, SubmitTask, encode
+from raftchaos.core.fsm.commands import CallHooks, SubmitTask, encode
 from raftchaos.model.resolved import HookAt, ResolvedHook, ResolvedProbe
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration, probe

@@ -9,9 +9,9 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.agent import leader
-from raftchaos.core.commands import Command, LeaderStarted, NodeDegraded, NodeFailed, WindDownTask
-from raftchaos.core.judging.steady_state import Evaluator
-from raftchaos.core.state import ClusterState
+from raftchaos.core.evaluation.evaluator import Evaluator
+from raftchaos.core.fsm.commands import Command, LeaderStarted, NodeDegraded, NodeFailed, WindDownTask
+from raftchaos.core.fsm.state import ClusterState
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.commands import LeaderStarted, NodeActive, NodeDegraded, NodeFailed
+from raftchaos.core.fsm.commands import LeaderStarted, NodeActive, NodeDegraded, NodeFailed
 from raftchaos.model.nodes import NodeStatus
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from raftchaos.agent.membership import MembershipManager, MembershipResponse
-from raftchaos.core.callers import CALLER, Caller
-from raftchaos.core.commands import AdmitNode, RegisterNode, RemoveNode, encode
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.callers import CALLER, Caller
+from raftchaos.core.fsm.commands import AdmitNode, RegisterNode, RemoveNode, encode
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Conflict, NotFound, Refused, UsageError
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.model.roles import Role

@@ -6,8 +6,16 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
 from raftchaos.agent.observer import SampleReporter
-from raftchaos.core.callers import SOCKET, Caller
-from raftchaos.core.commands import (
+from raftchaos.core.evaluation.samples import (
+    AssertionSource,
+    ClientTrafficSource,
+    ProbeSource,
+    SampleBatch,
+    SampleSource,
+    TaskSample,
+)
+from raftchaos.core.fsm.callers import SOCKET, Caller
+from raftchaos.core.fsm.commands import (
     ApproveTask,
     CancelTask,
     FinishTask,
@@ -17,17 +25,9 @@ from raftchaos.core.commands import (
     SubmitTask,
     encode,
 )
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import (
-    AssertionSource,
-    ClientTrafficSource,
-    ProbeSource,
-    SampleBatch,
-    SampleSource,
-    TaskSample,
-)
-from raftchaos.core.measures.cells import LOAD, REQUEST, TrafficBucket
-from raftchaos.core.measures.health_spans import HealthReading
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.health import HealthReading
+from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
 from raftchaos.model.resolved import (

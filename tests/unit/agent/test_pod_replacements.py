@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 from msgspec.structs import replace
 
 from raftchaos.agent.pod_replacements import PodReplacementFinder
-from raftchaos.core.commands import ReplacePods, RunFinished, StartRun, SubmitTask
+from raftchaos.core.fsm.commands import ReplacePods, RunFinished, StartRun, SubmitTask
+from raftchaos.core.fsm.run_reasons import REPLACED
 from raftchaos.core.planning.planner import plan
-from raftchaos.core.reasons import REPLACED
 from raftchaos.errors import Refused
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus

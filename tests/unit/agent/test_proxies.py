@@ -15,8 +15,8 @@ from raftchaos.address import parse_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.agent.proxies import ProxyManager
 from raftchaos.clock import SystemClock
-from raftchaos.core.interfaces import HasFileno
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import (
     Conflict,
     DataCorrupt,

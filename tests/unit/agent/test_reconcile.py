@@ -23,8 +23,8 @@ from raftchaos.agent.reconcile import (
     reconcile,
 )
 from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
-from raftchaos.core.reasons import MAY_HAVE_HAPPENED, TARGET_RECOVERED
-from raftchaos.core.state import ClusterState, HaltRecord
+from raftchaos.core.fsm.run_reasons import MAY_HAVE_HAPPENED, TARGET_RECOVERED
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
 from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from raftchaos.core.commands import RegisterNode, RemoveNode, UpdateProxies, encode
+from raftchaos.core.fsm.commands import RegisterNode, RemoveNode, UpdateProxies, encode
 from raftchaos.errors import Conflict
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from raftchaos.agent.scheduler import Scheduler
-from raftchaos.core.commands import CancelTask, FinishTask, SaveSchedule
+from raftchaos.core.fsm.commands import CancelTask, FinishTask, SaveSchedule
 from raftchaos.errors import ApiServerFailed, Refused
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.schedules import Schedule, ScheduleTiming

@@ -6,7 +6,7 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.agent.waiting import StartThrottle
-from raftchaos.core import commands as c
+from raftchaos.core.fsm import commands as c
 from raftchaos.model.resolved import SafetyLimits, TargetRule
 from raftchaos.model.runs import RunId
 from tests.support.agent.agent_driver import ShiftedClock

@@ -24,8 +24,8 @@ from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate
 from raftchaos.analytics.analyst.serving import encode_reply
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.clock import SystemClock
-from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.model.events import Event, EventType
 from raftchaos.peer.health import NodeHealth

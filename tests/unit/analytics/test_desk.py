@@ -11,8 +11,8 @@ import numpy as np
 from raftchaos.analytics.analyst.desk import AnalystService
 from raftchaos.analytics.analyst.protocol import FaultUpdate
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.foretold import FORECAST_METRICS, TOO_FEW_MINUTES
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.ports.analyst_report import FORECAST_METRICS, TOO_FEW_MINUTES
+from raftchaos.core.stats.histogram import LogHistogram
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
 

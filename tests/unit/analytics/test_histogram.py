@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.analytics.recording.histogram import SparseHistogram, bucket_indices, pack, quantile, unpack
-from raftchaos.core.measures.histogram import (
+from raftchaos.core.stats.histogram import (
     BUCKET_COUNT,
     MAX_VALUE,
     MIN_VALUE,

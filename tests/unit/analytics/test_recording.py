@@ -19,8 +19,8 @@ from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.events import ChaosEvent
 from raftchaos.analytics.recording.readings import HostSampler
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import NotFound, RaftchaosError, UsageError
 from tests.support.fakes.fake_clock import FakeClock
 

@@ -10,8 +10,8 @@ from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.relations.impact import describe_effect, impact_by_control, impact_by_time
 from raftchaos.analytics.relations.measured import RequestSample, quantile_change
 from raftchaos.analytics.series import Series
-from raftchaos.core.measures.cells import CONTROL, SAMPLED, RequestGroup, TrafficBucket
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import CONTROL, SAMPLED, RequestGroup, TrafficBucket
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate
 

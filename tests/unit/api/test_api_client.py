@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core.commands import FinishTask, JudgeStep
+from raftchaos.core.fsm.commands import FinishTask, JudgeStep
 from raftchaos.errors import (
     Conflict,
     Halted,

@@ -6,7 +6,7 @@ import aiohttp
 import pytest
 
 from raftchaos.api.routes import ROUTES
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from raftchaos.errors import UsageError
 from raftchaos.model.roles import Role
 from tests.support.fakes.fake_peer import ServedPeers

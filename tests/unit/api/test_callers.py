@@ -21,7 +21,7 @@ from raftchaos.api.callers import ListenerPolicy
 from raftchaos.api.routes import ROUTES
 from raftchaos.client import Client, Credentials
 from raftchaos.clock import SystemClock
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from raftchaos.errors import Forbidden, Refused, TooManyFailures, Unauthenticated, Unreachable, UsageError
 from raftchaos.http_client import http_session
 from raftchaos.http_server.shares import CpuBudget

@@ -9,7 +9,7 @@ from contextlib import aclosing
 import pytest
 
 from raftchaos.client import transport
-from raftchaos.core.commands import DrainNode
+from raftchaos.core.fsm.commands import DrainNode
 from raftchaos.errors import (
     Unreachable,
 )

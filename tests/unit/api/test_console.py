@@ -9,7 +9,7 @@ import pytest
 from yarl import URL
 
 from raftchaos.api.console import STATIC_DIRECTORY
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from raftchaos.http_client import http_session
 from raftchaos.identity.tls import client_context
 from tests.support.api.secured_peer import SecuredPeer, bearer_header

@@ -8,8 +8,8 @@ from contextlib import aclosing
 import pytest
 
 from raftchaos.api.feed import EventFeed
-from raftchaos.core.events import EventLog
-from raftchaos.core.service_records import LAST_EVENT_NUMBER, EventGap, EventId
+from raftchaos.core.fsm.events import EventLog
+from raftchaos.core.ports.api_backend import LAST_EVENT_NUMBER, EventGap, EventId
 from raftchaos.errors import UsageError
 from raftchaos.model.events import Event, EventType
 

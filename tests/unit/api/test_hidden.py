@@ -7,7 +7,7 @@ from typing import Any
 import aiohttp
 
 from raftchaos.api.routes import ROUTES
-from raftchaos.core.task_records import TaskWithRuns, build_record
+from raftchaos.core.fsm.task_history import TaskWithRuns, build_record
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 SECRET = "s3cret"

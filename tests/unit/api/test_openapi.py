@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos.api.routes import PREFIX, ROUTES
 from raftchaos.clock import SystemClock
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver

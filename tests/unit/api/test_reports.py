@@ -7,8 +7,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.task_records import TaskRecord, TaskWithRuns, build_record
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.task_history import TaskRecord, TaskWithRuns, build_record
 from raftchaos.errors import NotFound, Refused
 from raftchaos.records.record import unpack
 from tests.support.api.plain_http import insecure_client

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.core.task_records import TaskWithRuns, build_record
+from raftchaos.core.fsm.task_history import TaskWithRuns, build_record
 from raftchaos.errors import NotFound, Refused
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 

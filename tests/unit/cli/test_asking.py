@@ -12,7 +12,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.cli.main import cli, main
 from raftchaos.cli.output import text_with_peer
-from raftchaos.core import commands
+from raftchaos.core.fsm import commands
 from raftchaos.model.api.faults import ObservedFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver

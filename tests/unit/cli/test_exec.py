@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.api.views import proxy_view
 from raftchaos.cli import exec as program
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.subprocesses import elsewhere
 from tests.support.cli import CliResult

@@ -18,7 +18,7 @@ from raftchaos import limits
 from raftchaos.consensus.raft import snapshots
 from raftchaos.consensus.replica import Replica
 from raftchaos.consensus.storage import hard_state
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, NoQuorum, OutcomeUnknown
 from tests.support.consensus.replica_cluster import RealCluster, RecordingStateMachine, write
 from tests.support.waiting import until

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos import limits
-from raftchaos.core.abridging import abridge_evaluation, abridge_explanation
+from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import CancelRequested

@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.history import FinishedTask
-from raftchaos.core.judging.readings import (
-    AssertionSource,
-    ProbeSample,
-    TaskSample,
-)
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
+from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.model.probe_failures import UnexplainedAnomaly
 from raftchaos.model.reasons import assertions as reasons
 from raftchaos.model.reasons.explanation import AnyReason, Explanation

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import msgpack
 
-from raftchaos.core import commands as c
-from raftchaos.core.audit import summarize_command
-from raftchaos.core.callers import Caller
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.audit import summarize_command
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.api.access import AuditCaller, AuditLine, AuditOutcome
 from raftchaos.model.resolved import ResolvedFault
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core import commands as c
-from raftchaos.core.applying.restoration import prepare_restored_state
-from raftchaos.core.backup import Backup, decode, encode
-from raftchaos.core.history import decode_summary
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.invariants import check
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.apply.restore import prepare_restored_state
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.backup import Backup, decode, encode
+from raftchaos.core.fsm.invariants import check
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.task_summary import decode_summary
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.resolved import TargetRule

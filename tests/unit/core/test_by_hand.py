@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core.judging.by_hand import find_confounder, find_kubelet_probes_hit
+from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit
+from raftchaos.core.fsm import commands as c
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
 from raftchaos.model.reasons.base import NameSample

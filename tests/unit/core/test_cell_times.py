@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.measures.cell_times import PROXY_BUCKET_LAG_MS, BucketClock
+from raftchaos.core.stats.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketClock
 
 NOON = 1_800_000_000
 

@@ -5,14 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core.commands import LeaderStarted
-from raftchaos.core.judging.readings import (
-    ProbeSample,
-    ProbeSource,
-    TaskSample,
-)
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
-from raftchaos.core.planning.preview import dry_run
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.fsm.commands import LeaderStarted
+from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.model.reasons.execution import BreakingPoint, ConditionNotEvaluated, NoConditionHeld
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep, StepStage

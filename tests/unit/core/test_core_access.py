@@ -8,12 +8,12 @@ import msgpack
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core import snapshot
-from raftchaos.core.callers import CERTIFICATE, SOCKET, TOKEN, Caller
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.invariants import check
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import snapshot
+from raftchaos.core.fsm.callers import CERTIFICATE, SOCKET, TOKEN, Caller
+from raftchaos.core.fsm.invariants import check
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.reasons.execution import SubmitterTokenRevoked

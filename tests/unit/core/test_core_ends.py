@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import admission
-from raftchaos.core import commands as c
-from raftchaos.core.judging.readings import ClientTrafficSource
+from raftchaos.core.evaluation.samples import ClientTrafficSource
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.planning import admission
 from raftchaos.model.mandate import Impersonation
 from raftchaos.model.reasons.execution import (
     CancelRequested,

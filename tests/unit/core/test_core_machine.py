@@ -14,14 +14,14 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core import snapshot
-from raftchaos.core.applying import apply as apply_module
-from raftchaos.core.applying.draft import Transaction
-from raftchaos.core.events import EventLog
-from raftchaos.core.interfaces import CommittedEntry, StateMachine
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.request_window import ResultCache
+from raftchaos.core.apply import dispatch as apply_module
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import snapshot
+from raftchaos.core.fsm.dedup import ResultCache
+from raftchaos.core.fsm.events import EventLog
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import CommittedEntry, StateMachine
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.resolved import TargetRule
@@ -321,10 +321,10 @@ def test_a_subscriber_that_raises_is_ended_and_told() -> None:
 
 _REPLAY = """
 import sys
-from raftchaos.core.interfaces import Entry
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.ports.components import Entry
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.planning.planner import plan
-from raftchaos.core.commands import encode
+from raftchaos.core.fsm.commands import encode
 import hashlib, msgpack
 machine = ReplicatedState()
 seen = hashlib.sha256()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core import commands as c
+from raftchaos.core.fsm import commands as c
 from raftchaos.model.reasons.execution import StepFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import SafetyLimits, TargetRule

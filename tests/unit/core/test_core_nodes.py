@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core.applying.apply import HANDLERS
+from raftchaos.core.apply.dispatch import HANDLERS
+from raftchaos.core.fsm import commands as c
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.runs import RunStatus
 from tests.support.core.assertions import active_run, assert_refused, new_node_fields

@@ -11,16 +11,17 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.api.tasks_view import find_task
-from raftchaos.core import admission, capability, history, invariants, snapshot, targeting
-from raftchaos.core import commands as c
-from raftchaos.core.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
-from raftchaos.core.applying import transitions
-from raftchaos.core.judging.verdict import Conclusion, conclude, step_failure
-from raftchaos.core.notices import Notice
-from raftchaos.core.planning.timing import is_offer_expired
-from raftchaos.core.progress import Progress, SlotState, slot_state, slots
-from raftchaos.core.request_window import ResultCache
-from raftchaos.core.state import ClusterState, HaltRecord
+from raftchaos.core.apply import transitions
+from raftchaos.core.evaluation.verdict import Conclusion, conclude, step_failure
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import invariants, snapshot, task_summary
+from raftchaos.core.fsm.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.core.fsm.dedup import ResultCache
+from raftchaos.core.fsm.notices import Notice
+from raftchaos.core.fsm.progress import Progress, SlotState, slot_state, slots
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.core.planning import admission, capability, targeting
+from raftchaos.core.planning.modes import is_offer_expired
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.judged import Evaluation
 from raftchaos.model.nodes import Node, NodeStatus
@@ -220,7 +221,7 @@ def test_a_move_that_is_not_in_the_table_is_a_defect() -> None:
 
 def _finished(
     nodes: int, steps: int, reason: str = "", name: int = 8, services: int = 0, faults: int = 1
-) -> history.FinishedTask:
+) -> task_summary.FinishedTask:
     names = tuple(f"n{place:0{name - 1}}" for place in range(nodes))
     several = tuple(ResolvedFault("latency", {"latencyMs": 1.0}) for _ in range(faults))
     document = orchestration("parallel", *(step(f"step {place}", 5, faults=several) for place in range(steps)))
@@ -240,20 +241,20 @@ def _finished(
         for node in names
     ]
     end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, Explanation.of(None, NoNodeMatched()))
-    data = history.summarize(Progress(task, runs), end, Evaluation(), START_MS + 9)
+    data = task_summary.summarize(Progress(task, runs), end, Evaluation(), START_MS + 9)
     assert len(data) <= limits.MAX_FINISHED_TASK_BYTES
-    return history.decode_summary(data)
+    return task_summary.decode_summary(data)
 
 
 def test_a_small_task_is_remembered_whole() -> None:
     summary = _finished(2, 2)
     assert summary.shed == ()
     both = {"bytes": 2000, "touched": 6}
-    assert summary.steps[0] == history.FinishedStep(
+    assert summary.steps[0] == task_summary.FinishedStep(
         0, "step 0", "failed", ("latency",), 5, (both,), ({"latencyMs": 1.0},)
     )
     assert list(summary.nodes) == ["n0000000", "n0000001"]
-    assert summary.nodes["n0000001"] == history.FinishedNode("failed", "", 2, 6, both)
+    assert summary.nodes["n0000001"] == task_summary.FinishedNode("failed", "", 2, 6, both)
     run = summary.runs[0]
     assert str(summary.expand_run(run).id) == "task-1/1/0/n0000000/1"
     assert (run.node, run.status, run.effects) == ("n0000000", "succeeded", ({"bytes": 1000, "touched": 3},))
@@ -280,7 +281,7 @@ def test_what_does_not_fit_is_shed_in_order_and_told() -> None:
     details = ("step details", "node details")
     assert many.shed == ("runs", "probes", "node effects", "parameters", "pods", "assertions", *details)
     assert len(many.nodes) == 120
-    assert many.nodes["n0000119"] == history.FinishedNode("failed")
+    assert many.nodes["n0000119"] == task_summary.FinishedNode("failed")
 
 
 def test_the_largest_task_keeps_the_outcomes_and_the_nodes_that_failed() -> None:
@@ -309,7 +310,7 @@ def test_a_summary_always_fits_and_always_loads(nodes: int, steps: int, reason: 
 @pytest.mark.parametrize("data", [b"", b"\x80", b"\x01", b"\xc1", b"\x81\xa7version\x01"])
 def test_bytes_that_are_no_summary_are_refused(data: bytes) -> None:
     with pytest.raises(ValueError):
-        history.decode_summary(data)
+        task_summary.decode_summary(data)
 
 
 def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:

@@ -15,11 +15,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from raftchaos.core import commands as c
-from raftchaos.core.callers import Caller
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.invariants import check
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.invariants import check
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.judged import BreachLocation, Evaluation
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.probe_counts import CountsUnderFaults

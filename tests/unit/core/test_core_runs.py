@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import commands as c
+from raftchaos.core.fsm import commands as c
 from raftchaos.model.reasons.execution import FaultNotReverted
 from raftchaos.model.resolved import ResolvedFault, SafetyLimits, TargetRule
 from tests.support.core.assertions import active_run, assert_refused

@@ -6,10 +6,10 @@ import msgpack
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core.asking import assigned_nodes
-from raftchaos.core.history import hash_task_id
-from raftchaos.core.interfaces import CommittedEntry
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.task_summary import hash_task_id
+from raftchaos.core.planning.probe_assignment import assigned_nodes
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.loading import load_documents, parse_submission
 from raftchaos.model.reasons.execution import NoNodeMatched
 from raftchaos.model.resolved import OnNoTargets, ResolvedFault, SafetyLimits, SourcePolicy, TargetRule

@@ -8,10 +8,7 @@ from random import Random
 
 import pytest
 
-from raftchaos.core.exploring.chance import SeededRandom
-from raftchaos.core.exploring.contests import AlphaBudget, PairedTestRunner, PairedTestState
-from raftchaos.core.exploring.table import Trial
-from raftchaos.core.judging.duel import (
+from raftchaos.core.evaluation.paired_test import (
     INITIAL_HOLD_E_VALUE,
     SUCCESS_FACTOR,
     PairedSequentialTest,
@@ -19,7 +16,10 @@ from raftchaos.core.judging.duel import (
     randomization_e_value,
     rejection_threshold,
 )
-from raftchaos.core.tickets import ResponseClass, TrialOutcome
+from raftchaos.core.explore.confirmation import AlphaBudget, PairedTestRunner, PairedTestState
+from raftchaos.core.explore.messages import ResponseClass, TrialOutcome
+from raftchaos.core.explore.rng import SeededRandom
+from raftchaos.core.explore.trial_tracker import Trial
 from raftchaos.model.weak_spots import ALPHA, MAX_TOLERATED_FAILURE_SHARE
 from raftchaos.records.record import pack, unpack
 

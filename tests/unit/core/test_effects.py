@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.judging.effects import shortfall
+from raftchaos.core.evaluation.fault_coverage import shortfall
 from raftchaos.model.reasons.execution import AmountNotReached
 
 

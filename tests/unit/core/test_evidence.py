@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.core.judging.evidence import SequentialBreachTest, binomial_tail_bound
+from raftchaos.core.evaluation.sequential_test import SequentialBreachTest, binomial_tail_bound
 
 PROMISE = 0.01
 

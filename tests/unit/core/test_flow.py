@@ -6,8 +6,8 @@ import itertools
 
 import pytest
 
-from raftchaos.core import admission
-from raftchaos.core.commands import PauseTask, ResumeTask
+from raftchaos.core.fsm.commands import PauseTask, ResumeTask
+from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import RolloutPosition, StepFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotRecovered

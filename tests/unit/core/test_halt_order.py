@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core import reasons
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import run_reasons
 from raftchaos.model.reasons.execution import StepFailed
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason
@@ -16,7 +16,7 @@ def halted_on_its_node() -> StateMachineDriver:
     world.accept("t", orchestration("sequential", step("one", 30), step("two", 30)))
     world.pass_time(1)
     (run,) = [run for run in world.state.runs.values() if run.live]
-    world.must(c.RunFinished(str(run.id), run.node, run.incarnation, "interrupted", reasons.HALTED))
+    world.must(c.RunFinished(str(run.id), run.node, run.incarnation, "interrupted", run_reasons.HALTED))
     return world
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftchaos.core.measures.health import COMPONENT_SCALES, compute_health
+from raftchaos.core.stats.health import COMPONENT_SCALES, compute_health
 
 WELL = {
     "availability": 1.0,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import ALL_ENDPOINTS, REQUEST, PendingRequests, TrafficBucket, decode_totals
-from raftchaos.core.measures.health_spans import HealthReading, HealthTracker
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.health import HealthReading, HealthTracker
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, REQUEST, PendingRequests, TrafficBucket, decode_totals
 
 SPAN = limits.HEALTH_SAMPLE_SECONDS
 OTHERS = {"saturation": 0.2}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask
+from raftchaos.core.fsm.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask
 from raftchaos.model.probe_failures import ResponseTimeout
 from raftchaos.model.reasons.execution import EndHookFailed, StartHookFailed
 from raftchaos.model.reasons.explanation import Explanation

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.commands import NodeActive, NodeDegraded, NodeFailed
+from raftchaos.core.fsm.commands import NodeActive, NodeDegraded, NodeFailed
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict, WaitingPing
-from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.runs import Run, RunId, RunStatus
 

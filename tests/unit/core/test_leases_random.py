@@ -7,9 +7,9 @@ from collections.abc import Iterable
 import pytest
 
 from raftchaos import limits
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, WaitingPing
 from raftchaos.core.leases.node_lease import NodeLease
-from raftchaos.core.state import ClusterState
 from tests.support.core.lease_simulation import LeaseInvariantError, run_random_schedule
 
 SEEDS = range(40)

@@ -6,13 +6,9 @@ import random
 
 import pytest
 
-from raftchaos.core.judging.readings import (
-    AssertionSource,
-    ProbeSample,
-    TaskSample,
-)
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
-from raftchaos.core.measures.ledger import WriteAuditFindings, WriteAuditStatus, WriteLog, WriteSummary
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
+from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditStatus, WriteLog, WriteSummary
 from raftchaos.model.ledger import WriteAuditSpec
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import StoreRequestFailed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from raftchaos.core.log_clock import LogClock
+from raftchaos.core.fsm.log_clock import LogClock
 
 HOUR = 3600.0
 

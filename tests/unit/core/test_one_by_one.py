@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from raftchaos.api.tasks_view import find_task
-from raftchaos.core import commands as c
-from raftchaos.core.judging.readings import ProbeSource
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
-from raftchaos.core.planning.preview import dry_run
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import ProbeSource
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.one_by_one import describe_exploration_cost
 from raftchaos.model.reasons.base import NameSample

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core import snapshot
-from raftchaos.core.applying.restoration import prepare_restored_state
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.notices import Notice
+from raftchaos.core.apply.restore import prepare_restored_state
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import snapshot
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.notices import Notice
 from raftchaos.model.explained import CATEGORY_HEADINGS
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core import commands as c
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.core.planning.planner import plan
-from raftchaos.core.planning.preview import dry_run
 from raftchaos.model.api.tasks import BlastRadiusView, PlannedLoad, PlannedRun, SearchStage
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad, SafetyLimits, SourcePolicy, StepStage, TargetRule

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.core.judging.evidence import ALPHA
-from raftchaos.core.judging.promises import Objective, objectives_for
-from raftchaos.core.judging.stretch import Measurement
+from raftchaos.core.evaluation.sequential_test import ALPHA
+from raftchaos.core.evaluation.slo import Objective, objectives_for
+from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.model.reasons.observations import (
     AnswersMissing,
     ErrorCount,

@@ -8,10 +8,10 @@ from typing import ClassVar
 import msgpack
 import pytest
 
-from raftchaos.core import commands as c
-from raftchaos.core import releases
-from raftchaos.core.interfaces import CommittedEntry
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import version_gate
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import Refused, UsageError
 from raftchaos.model.nodes import Node
 
@@ -36,17 +36,17 @@ def nodes(*versions: str) -> dict[str, Node]:
 
 @pytest.mark.parametrize("versions", [(), ("0.10.0",), ("0.10.0", "0.10.1", "1.0.0", "0.10.0.dev3")])
 def test_what_every_node_knows_is_proposed(later: bytes, versions: tuple[str, ...]) -> None:
-    releases.check(later, nodes(*versions))
+    version_gate.check(later, nodes(*versions))
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.9.9", "", "unknown"])
 def test_what_some_node_does_not_know_is_held_back(later: bytes, version: str) -> None:
     with pytest.raises(Refused, match=r"noteNode needs release 0\.10\.0; these nodes run an older one, .*: n1$"):
-        releases.check(later, nodes("0.10.0", version, "1.2.3"))
+        version_gate.check(later, nodes("0.10.0", version, "1.2.3"))
 
 
 def test_what_the_first_release_had_is_never_held_back() -> None:
-    releases.check(c.encode(c.Resume([])), nodes("0.1.0", "", "unknown"))
+    version_gate.check(c.encode(c.Resume([])), nodes("0.1.0", "", "unknown"))
 
 
 def test_every_command_says_which_release_brought_it() -> None:

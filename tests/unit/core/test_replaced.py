@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core import admission, reasons
-from raftchaos.core.commands import ReplacePods, RunFinished
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import ReplacePods, RunFinished
+from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import BreakingPoint, StepFailed
 from raftchaos.model.resolved import SafetyLimits, StepStage
 from raftchaos.model.runs import RunStatus
@@ -27,7 +28,7 @@ from tests.support.reasons import assert_reason
 def target_ends(world: StateMachineDriver) -> None:
     """Every active run notices that something has taken the place of its target."""
     for run in [run for run in world.state.runs.values() if run.status is RunStatus.ACTIVE]:
-        world.must(RunFinished(str(run.id), run.node, 1, "interrupted", reasons.REPLACED, [{"touched": 1}]))
+        world.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.REPLACED, [{"touched": 1}]))
 
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential", "leaderAssigned"])
@@ -130,7 +131,7 @@ def test_pods_under_a_fault_stay_those_of_their_run() -> None:
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True)))
     world.pass_time(4)
     run = world.run("t/1/0/n1/1")
-    world.must(RunFinished(str(run.id), "n1", 1, "interrupted", reasons.REPLACED, [{"touched": 1}]))
+    world.must(RunFinished(str(run.id), "n1", 1, "interrupted", run_reasons.REPLACED, [{"touched": 1}]))
     replace_all(world, "n3")
     assert world.state.tasks["t"].orchestration.steps[0].nodes == ("n2", "n3")
     assert world.finish("t").verdict == "observed"
@@ -210,7 +211,7 @@ def test_pods_that_never_have_a_run_fail_their_step() -> None:
         world.pass_time(1)
         if "t" in world.state.tasks and world.state.runs_of("t")[-1].ended:
             replace_all(world, "n1")
-    assert_reason(world.result("t").explanation, StepFailed, run_reason=reasons.NOT_REQUESTED)
+    assert_reason(world.result("t").explanation, StepFailed, run_reason=run_reasons.NOT_REQUESTED)
     assert len(world.timeline("planned")) == 1 + limits.MAX_RETARGETS
 
 

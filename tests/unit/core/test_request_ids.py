@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.core.request_ids import RequestIdGenerator, submission_request_id
+from raftchaos.core.fsm.dedup import RequestIdGenerator, submission_request_id
 
 
 def test_ids_of_all_starts_of_all_peers_differ() -> None:

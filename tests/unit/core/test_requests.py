@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.judging.clients import summarize_clients
-from raftchaos.core.judging.requests import TrafficProbe, sample_from_bucket
-from raftchaos.core.measures.cells import (
+from raftchaos.core.evaluation.traffic import TrafficProbe, sample_from_bucket, summarize_clients
+from raftchaos.core.stats.histogram import LogHistogram, bucket_index
+from raftchaos.core.stats.traffic_bucket import (
     ALL_ENDPOINTS,
     LOAD,
     REQUEST,
@@ -15,7 +15,6 @@ from raftchaos.core.measures.cells import (
     TrafficBucket,
     decode_totals,
 )
-from raftchaos.core.measures.histogram import LogHistogram, bucket_index
 from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientsUnanswered
 from raftchaos.model.resolved import ResolvedProbe
 

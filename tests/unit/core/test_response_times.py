@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.core.judging.readings import ProbeSample
-from raftchaos.core.judging.watching import PolledSeries
-from raftchaos.core.measures.response_times import response_times
+from raftchaos.core.evaluation.probe_series import PolledSeries
+from raftchaos.core.evaluation.samples import ProbeSample
+from raftchaos.core.stats.response_times import response_times
 from raftchaos.model.judged import ResponseTimePercentiles
 from raftchaos.model.runs import Run, RunId, RunStatus
 from tests.support.core.state_machine_driver import probe

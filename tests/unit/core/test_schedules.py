@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.core import commands as c
-from raftchaos.core.snapshot import unpack
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm.snapshot import unpack
 from raftchaos.model.schedules import Freeze, Schedule, ScheduleTiming
 from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
 from tests.support.core.assertions import assert_refused

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.core.judging.search import Bracket, bracket_of, max_stages_run, next_stage
+from raftchaos.core.evaluation.bisection import Bracket, bracket_of, max_stages_run, next_stage
 from raftchaos.model.reasons.execution import BreakingPoint
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import FaultsSurvived, MultiStepExposure

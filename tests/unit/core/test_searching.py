@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.api.tasks_view import find_task
-from raftchaos.core import commands as c
-from raftchaos.core import snapshot
-from raftchaos.core.exploring.nodes import may_assign_trials
-from raftchaos.core.exploring.writing import is_write_due
-from raftchaos.core.history import FinishedTask
+from raftchaos.core.explore.participants import may_assign_trials
+from raftchaos.core.explore.retention import is_write_due
+from raftchaos.core.fsm import commands as c
+from raftchaos.core.fsm import snapshot
+from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.model.events import EventType
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.search import (

@@ -8,10 +8,10 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.commands import CancelTask, Command, Halt, PauseTask
-from raftchaos.core.judging.readings import ClientTrafficSource, TaskSample
-from raftchaos.core.judging.recovery import CONFIRMATION_SECONDS
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
+from raftchaos.core.evaluation.samples import ClientTrafficSource, TaskSample
+from raftchaos.core.fsm.commands import CancelTask, Command, Halt, PauseTask
 from raftchaos.model.judged import BreachLocation
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.explanation import Explanation

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from raftchaos.core.commands import PauseTask, ResumeTask
-from raftchaos.core.history import FinishedTask
-from raftchaos.core.judging.readings import ClientTrafficSource, ProbeSource, TaskSample
-from raftchaos.core.judging.steady_state import SteadyStateEvaluator
-from raftchaos.core.measures.cells import PendingRequests
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
+from raftchaos.core.fsm.commands import PauseTask, ResumeTask
+from raftchaos.core.fsm.task_summary import FinishedTask
+from raftchaos.core.stats.traffic_bucket import PendingRequests
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.explanation import Explanation

@@ -7,10 +7,16 @@ from collections import deque
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core.exploring.proofs import SetEvidence
-from raftchaos.core.exploring.search import SearchEngine
-from raftchaos.core.exploring.table import Trial, TrialPurpose, TrialTracker
-from raftchaos.core.tickets import NonParticipantCounts, ProxyObservation, ResponseClass, TrialOutcome, TrialReport
+from raftchaos.core.explore.engine import SearchEngine
+from raftchaos.core.explore.evidence import SetEvidence
+from raftchaos.core.explore.messages import (
+    NonParticipantCounts,
+    ProxyObservation,
+    ResponseClass,
+    TrialOutcome,
+    TrialReport,
+)
+from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose, TrialTracker
 from raftchaos.model.weak_spots import ExplorationEndReason, FaultSet, FaultSetState, Findings, UndecidedReason
 from tests.support.exploration.search_driver import SearchDriver, ServiceResponse
 from tests.support.exploration.simulated_services import FAULT_KINDS, SimulatedDependency, SimulatedShop

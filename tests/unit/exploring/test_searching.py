@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.exploring.search import SearchEngine
-from raftchaos.core.tickets import NonParticipantCounts, ResponseClass, TrialReport
+from raftchaos.core.explore.engine import SearchEngine
+from raftchaos.core.explore.messages import NonParticipantCounts, ResponseClass, TrialReport
 from raftchaos.model.weak_spots import (
     ExplorationEndReason,
     FaultSet,

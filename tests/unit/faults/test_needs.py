@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.meter import Meter
+from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import NotFound, RevertFailed, UsageError
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host

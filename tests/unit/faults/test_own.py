@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.caller_proxies import RequestedFault
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import FaultRefused, Halted, ProxyUnavailable, RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.core import reasons
+from raftchaos.core.fsm import run_reasons
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime import executor as executing
@@ -88,7 +88,7 @@ async def test_a_run_may_be_forgotten_while_another_one_is_looked_at(
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.early_end_reasons() == {FIRST: reasons.REPLACED}
+    assert executor.early_end_reasons() == {FIRST: run_reasons.REPLACED}
     await executor.revert(FIRST)
     executor.close()
 
@@ -114,5 +114,5 @@ async def test_a_fault_that_ended_with_its_pod_goes_on_at_the_next_one(
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.early_end_reasons() == {FIRST: reasons.REPLACED}
+    assert executor.early_end_reasons() == {FIRST: run_reasons.REPLACED}
     executor.close()

@@ -13,7 +13,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core import reasons
+from raftchaos.core.fsm import run_reasons
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
@@ -309,7 +309,7 @@ async def test_a_one_shot_run_is_over_once_its_target_serves_again(bench: Bench)
     async with asyncio.timeout(SOON):
         await bench.trouble()
     passed = 1000 * (CLOCK.boot() - began)
-    assert bench.executor.early_end_reasons() == {RUN: reasons.TARGET_RECOVERED}
+    assert bench.executor.early_end_reasons() == {RUN: run_reasons.TARGET_RECOVERED}
     (effect,) = (await bench.executor.revert(RUN)).effects
     assert 100 <= effect.pop(AWAY_MS_COUNTER) <= passed
     assert effect == {"touched": 2}

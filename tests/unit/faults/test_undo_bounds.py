@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.faults.journal import store as journal_store
 from tests.support.faults.executor_driver import STEP, ExecutorDriver, PlaceholderSocket
 

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.planning import preview
+from raftchaos.core.planning import dry_run
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge
 from raftchaos.http_server.reading import ValidatorPool, check_text
 from raftchaos.model.api.tasks import PreviewAnswer
@@ -116,10 +116,10 @@ async def test_a_document_that_is_small_only_as_it_is_written_is_refused() -> No
 async def test_another_process_foretells_what_a_document_would_do(monkeypatch: pytest.MonkeyPatch) -> None:
     world = StateMachineDriver(3)
     document = orchestration("sequential", *(step(f"s{number}", 1) for number in range(20)))
-    expected = preview.dry_run(world.state, document, world.now_ms)
-    monkeypatch.delattr(preview, "dry_run")  # this process has none
-    told = preview.pack_dry_run_state(world.state), document, world.now_ms
-    assert await ValidatorPool().run_in_worker("bob", PreviewAnswer, preview.dry_run_from_plain, *told) == expected
+    expected = dry_run.dry_run(world.state, document, world.now_ms)
+    monkeypatch.delattr(dry_run, "dry_run")  # this process has none
+    told = dry_run.pack_dry_run_state(world.state), document, world.now_ms
+    assert await ValidatorPool().run_in_worker("bob", PreviewAnswer, dry_run.dry_run_from_plain, *told) == expected
     assert sum(len(one.runs) for one in expected.steps) == 60
 
 

@@ -13,9 +13,9 @@ from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.request_ids import RequestIdGenerator
+from raftchaos.core.fsm.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
+from raftchaos.core.fsm.dedup import RequestIdGenerator
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.model.notifiers import WEBHOOK, NotifierSettings
 from raftchaos.notifiers.courier import NoticeDispatcher
 from raftchaos.notifiers.notifier import Notifier

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from raftchaos import limits, threads
 from raftchaos.clock import SystemClock
-from raftchaos.core.notices import Notice
+from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.notifiers.notifier import DeliveryError, Notifier

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from raftchaos.agent.this_peer import PeerContext
-from raftchaos.core.commands import Command, RegisterNode, TrustAuthority, encode
-from raftchaos.core.log_clock import LogClock
-from raftchaos.core.machine import ReplicatedState
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.commands import Command, RegisterNode, TrustAuthority, encode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
 from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.keeper import CaKeyResponse, CertificateManager, CertificateRequest, CertificateResponse

@@ -8,9 +8,9 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.core.measures.health import MIN_HEALTHY_SCORE
-from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import RunStatus
 from raftchaos.peer.health import NodeHealth

@@ -12,7 +12,7 @@ import pytest
 from cryptography import x509
 
 from raftchaos import limits
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused, UsageError
 from raftchaos.identity.certificates import CertificateAuthority, create_csr, fingerprint_of, new_key, public_key_digest
 from raftchaos.identity.tokens import new_join_token

@@ -14,7 +14,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.config import peer_settings
 from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
-from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.nodes import Node
 from raftchaos.peer.membership import PeerReplica, is_admitted, open_replica

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.callers import CALLER, Caller
-from raftchaos.core.service_records import FanoutResult
+from raftchaos.core.fsm.callers import CALLER, Caller
+from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.errors import Busy
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.roles import Role

@@ -10,12 +10,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.judging.readings import (
-    ProbeSample,
-    ProbeSource,
-    TaskSample,
-)
-from raftchaos.core.measures.cells import LOAD, REQUEST, TrafficBucket
+from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.peer import task_files

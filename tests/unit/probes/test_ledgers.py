@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.core.measures.ledger import WriteAuditRequest, WriteAuditStatus
+from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.ledger import WriteAuditSpec, protocol_of
 from raftchaos.model.load import LoadParameters

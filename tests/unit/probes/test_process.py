@@ -16,7 +16,7 @@ from aiohttp.test_utils import RawTestServer
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe

@@ -8,8 +8,8 @@ import signal
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import TrafficBucket
-from raftchaos.core.measures.histogram import RELATIVE_ERROR
+from raftchaos.core.stats.histogram import RELATIVE_ERROR
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http1.parser import parse_request

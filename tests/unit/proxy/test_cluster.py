@@ -15,7 +15,7 @@ from raftchaos.address import parse_address
 from raftchaos.agent.listening import listen_on
 from raftchaos.agent.proxies import ProxyManager
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import AnnouncedServers, ClusterSpec
+from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, UsageError
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap

@@ -1,4 +1,4 @@
-"""What `core.interfaces.ProxyControl` promises, asked of the twin in memory and of a real process."""
+"""What `core.ports.components.ProxyControl` promises, asked of the twin in memory and of a real process."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.core.interfaces import ProxyControl
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.components import ProxyControl
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.fakes.fake_data_plane import FakeDataPlane

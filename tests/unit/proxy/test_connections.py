@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from raftchaos.agent.listening import listen_on
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import UsageError
 from tests.support.proxy.process_driver import (
     LEASE_SECONDS,

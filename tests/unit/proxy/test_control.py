@@ -17,7 +17,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.identity.local import is_listening

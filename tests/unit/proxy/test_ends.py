@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import listener, request
 from tests.support.waiting import until

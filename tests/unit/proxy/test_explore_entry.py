@@ -13,7 +13,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos import limits
-from raftchaos.core.tickets import Assignment, EndpointAssignment, NonParticipantCounts, ResponseClass, TrialToken
+from raftchaos.core.explore.messages import (
+    Assignment,
+    EndpointAssignment,
+    NonParticipantCounts,
+    ResponseClass,
+    TrialToken,
+)
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.explore.baggage import REWRITTEN, TrialHeaderCodec
 from raftchaos.proxy.explore.ingress import ParticipantSelector

@@ -9,7 +9,7 @@ import pytest
 from h2.exceptions import StreamClosedError
 
 from raftchaos import limits
-from raftchaos.core.tickets import Assignment, InjectionCounts, ProxyObservation
+from raftchaos.core.explore.messages import Assignment, InjectionCounts, ProxyObservation
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import ALL_PROXY_FAULTS, INTERNAL_FAULTS, PROXY_FAULTS
 from raftchaos.model.proxy_faults.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES, validate_candidate

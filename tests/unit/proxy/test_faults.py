@@ -8,7 +8,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core.proxied import FaultSpec
+from raftchaos.core.ports.proxy_spec import FaultSpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.hash_random import draw

@@ -12,7 +12,7 @@ from h2.connection import H2Connection
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.delay_queue import DelayQueue
 from tests.support.protocols.grpc_wire import GrpcDriver, ReceivedCall, is_intact_echo, message

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.identity.stand_in import ensure_host_certificates
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.tls.pinning import PinningDetector

@@ -13,7 +13,7 @@ import pytest
 
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.model.described import explain_no_effect
 from raftchaos.model.faults import FAULTS
 from raftchaos.proxy.runtime.data_plane import DataPlane

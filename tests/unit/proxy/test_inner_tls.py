@@ -8,7 +8,7 @@ import ssl
 
 import pytest
 
-from raftchaos.core.judging.effects import shortfall
+from raftchaos.core.evaluation.fault_coverage import shortfall
 from raftchaos.model.reasons.execution import ConnectionsUnreadable
 from raftchaos.proxy.tls.starttls import StartTlsSession
 from tests.support.protocols.mysql_wire import mysql_packet

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from raftchaos.core.proxied import MAIN_LEASE, NODE_LEASE, FaultSpec
+from raftchaos.core.ports.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.runtime.fault_table import FaultTable

@@ -14,7 +14,7 @@ import uvloop
 from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from tests.support.proxy.process_driver import echo
 from tests.support.tls.server_certificates import write_certificate

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.stats.aggregator import TrafficAggregator

@@ -14,7 +14,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxyProcessHandle, ProxySupervisor

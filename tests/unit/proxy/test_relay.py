@@ -14,7 +14,7 @@ from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.console.sessions import is_same_user
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.runtime.connection import ProxyConnection

@@ -9,7 +9,7 @@ import pytest
 from msgspec import convert
 
 from raftchaos.agent.listening import listen_on
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.parameters import Pulse
 from raftchaos.proxy.faults import FAULTS

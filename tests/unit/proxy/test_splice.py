@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from tests.support.proxy.engine_driver import EngineDriver, fault

@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.described import describe_missed_traffic
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM

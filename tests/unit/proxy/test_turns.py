@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import PendingRequests, TrafficBucket, decode_totals
-from raftchaos.core.measures.histogram import RELATIVE_ERROR
+from raftchaos.core.stats.histogram import RELATIVE_ERROR
+from raftchaos.core.stats.traffic_bucket import PendingRequests, TrafficBucket, decode_totals
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from tests.support.proxy.engine_driver import EngineDriver, fault
 

@@ -9,8 +9,8 @@ import socket
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.measures.cells import PendingRequests, RequestTotals, TrafficBucket, decode_totals
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
+from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, decode_totals
 from raftchaos.proxy.engine.commands import UPSTREAM
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.proxy.engine_driver import EngineDriver, fault

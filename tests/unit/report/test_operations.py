@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from raftchaos.core.measures.histogram import LogHistogram, bucket_index
-from raftchaos.core.measures.operations import Operation
-from raftchaos.core.task_operations import TaskOperations, merge_operations
+from raftchaos.core.fsm.task_history import TaskOperations, merge_operations
+from raftchaos.core.stats.histogram import LogHistogram, bucket_index
+from raftchaos.core.stats.operations import Operation
 
 
 def test_the_time_between_two_faults_belongs_to_the_faults() -> None:

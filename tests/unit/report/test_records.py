@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.core.measures.cells import REQUEST, PendingRequests, TrafficBucket
-from raftchaos.core.task_records import (
+from raftchaos.core.fsm.task_history import (
     BASELINE_SECONDS,
     MAX_RECORDED_SECONDS,
     SpanGrid,
@@ -14,6 +13,7 @@ from raftchaos.core.task_records import (
     build_record,
     merge_traffic,
 )
+from raftchaos.core.stats.traffic_bucket import REQUEST, PendingRequests, TrafficBucket
 from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import UnexpectedStatus

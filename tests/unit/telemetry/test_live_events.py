@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftchaos import logs
-from raftchaos.core.measures.meter import Meter
-from raftchaos.core.state import ClusterState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.stats.counters import Meter
 from raftchaos.model.events import Event, EventType
 from raftchaos.telemetry.live_events import LiveEvents
 

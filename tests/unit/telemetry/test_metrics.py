@@ -14,15 +14,15 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from docs.pages.metrics import RUNNING, uses
 from raftchaos import limits
-from raftchaos.core import commands
-from raftchaos.core.foretold import AnalystReport, LatestComponents
+from raftchaos.core.fsm import commands
+from raftchaos.core.fsm.state import HaltRecord
 from raftchaos.core.leases.node_lease import NodeLease
-from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.measures.meter import Meter
-from raftchaos.core.measures.operations import Operation
-from raftchaos.core.measures.traffic import TrafficTotals
-from raftchaos.core.service_records import DriftReport
-from raftchaos.core.state import HaltRecord
+from raftchaos.core.ports.analyst_report import AnalystReport, LatestComponents
+from raftchaos.core.ports.api_backend import DriftReport
+from raftchaos.core.stats.counters import Meter
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.operations import Operation
+from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import Insight
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.events import Event, EventType

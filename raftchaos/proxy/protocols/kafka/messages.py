@@ -11,7 +11,7 @@ import struct
 from functools import cache
 from typing import Final, NamedTuple
 
-from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.core.stats.operations import OTHER_OPERATIONS
 from raftchaos.proxy.protocols.kafka.codec import (
     ARRAY_LENGTH,
     BYTES,

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.core.stats.operations import OTHER_OPERATIONS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic

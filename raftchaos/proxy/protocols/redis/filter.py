@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.measures.operations import OTHER_OPERATIONS
+from raftchaos.core.stats.operations import OTHER_OPERATIONS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader

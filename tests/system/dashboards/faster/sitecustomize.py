@@ -17,7 +17,7 @@ def hasten() -> None:
 
     import raftchaos.clock
     from raftchaos.clock import SystemClock
-    from raftchaos.core.measures.cells import TrafficBucket
+    from raftchaos.core.stats.traffic_bucket import TrafficBucket
 
     real = SystemClock()
     wall, boot = real.wall(), real.boot()

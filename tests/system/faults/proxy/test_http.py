@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestServer
 
 from raftchaos.address import format_address
 from raftchaos.agent.listening import listen_on
-from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.http_client import http_session
 from tests.support.processes.proxy_streams import SLACK_SECONDS, Streams, get, inject, wait_for_close
 from tests.support.proxy.process_driver import ProxyProcessDriver, read_response, request

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.core.judging.effects import shortfall
+from raftchaos.core.evaluation.fault_coverage import shortfall
 from tests.support.host.stressor_processes import MEBIBYTE
 
 ROOT = Path("/sys/fs/cgroup")

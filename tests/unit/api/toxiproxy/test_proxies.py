@@ -14,7 +14,7 @@ from raftchaos.agent.proxies import ProxyManager
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.metrics import exposition
 from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS
-from raftchaos.core.service_records import ProxyRecord
+from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.errors import Conflict, ProxyUnavailable
 from raftchaos.http_client import http_session
 from raftchaos.model.faults import FAULTS

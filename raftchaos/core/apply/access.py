@@ -1,0 +1,314 @@
+"""Handlers for the commands about tokens, certificate authorities and node certificates.
+
+A CA is rotated in three commands: `TrustAuthority` adds the new one, `SignWith` makes it the signer once every node
+trusts it, and `DropAuthority` removes the old one once every node has a new certificate.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply.tasks import wind_down
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.fsm import commands, results, run_reasons
+from raftchaos.core.fsm.access import ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.hints import InspectWith
+from raftchaos.model.events import EventType
+from raftchaos.model.names import is_name
+from raftchaos.model.reasons.execution import SubmitterTokenRevoked
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.roles import ASSIGNABLE_ROLES
+from raftchaos.model.statuses import TaskStatus
+
+_TOKEN_ID_LENGTH: Final = 16
+_DIGEST_BYTES: Final = 32  # A SHA-256 hash and an Ed25519 public key have this size.
+_FINGERPRINT_LENGTH: Final = 64
+_HEXADECIMAL: Final = frozenset("0123456789abcdef")
+_Token = TypeVar("_Token", ApiToken, JoinToken)
+
+
+def create_token(transaction: Transaction, command: commands.CreateToken) -> CommandResult:
+    """Issue an API token to a caller."""
+    problem = _token_problem(command.id, command.digest, command.seconds)
+    if not problem and not is_name(command.name):
+        problem = "invalid token name, expected a DNS label"
+    if not problem and command.role not in ASSIGNABLE_ROLES:
+        problem = f"found the role {results.quoted(command.role)}, expected one of {', '.join(ASSIGNABLE_ROLES)}"
+    if problem:
+        return results.refuse(results.USAGE, problem)
+    now_ms = transaction.context.wall_ms
+    tokens = dict(transaction.access.tokens)
+    valid_tokens = {key: token for key, token in tokens.items() if token.expires_ms > now_ms}
+    if command.id in tokens or any(token.name == command.name for token in valid_tokens.values()):
+        return results.refuse(
+            results.CONFLICT, f"there is already a token {command.name}", hint=_name_taken_hint(command.name)
+        )
+    if len(valid_tokens) >= limits.MAX_API_TOKENS:
+        return results.refuse(results.REFUSED, f"there are already {len(valid_tokens)} tokens, the maximum")
+    _evict_expired_tokens(tokens, limits.MAX_API_TOKENS)
+    expires_ms = now_ms + int(command.seconds * 1000)
+    tokens[command.id] = ApiToken(
+        command.id, command.name, command.role, command.digest, now_ms, expires_ms, _caller_name(transaction)
+    )
+    transaction.access = replace(transaction.access, tokens=tokens)
+    event_data = {"id": command.id, "name": command.name, "role": command.role, "expiresMs": expires_ms}
+    transaction.emit(EventType.TOKEN_CREATED, event_data)
+    return results.ok(expires=expires_ms)
+
+
+def create_join_token(transaction: Transaction, command: commands.CreateJoinToken) -> CommandResult:
+    """Register a token with which peers may join."""
+    problem = _token_problem(command.id, command.key, command.seconds)
+    if problem:
+        return results.refuse(results.USAGE, problem)
+    now_ms = transaction.context.wall_ms
+    tokens = {key: token for key, token in transaction.access.joins.items() if key != command.id}
+    valid_ids = [key for key, token in tokens.items() if token.expires_ms > now_ms]
+    if len(valid_ids) >= limits.MAX_JOIN_TOKENS:
+        return results.refuse(results.REFUSED, f"there are already {len(valid_ids)} join tokens, the maximum")
+    _evict_expired_tokens(tokens, limits.MAX_JOIN_TOKENS)
+    expires_ms = now_ms + int(command.seconds * 1000)
+    tokens[command.id] = JoinToken(
+        command.id, command.key, now_ms, expires_ms, command.single, "", "", _caller_name(transaction)
+    )
+    transaction.access = replace(transaction.access, joins=tokens)
+    transaction.emit(EventType.TOKEN_CREATED, {"id": command.id, "name": "", "role": "join", "expiresMs": expires_ms})
+    return results.ok(expires=expires_ms)
+
+
+def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> CommandResult:
+    """Revoke a token by its ID, or all API tokens with a name, and cancel the tasks that they submitted.
+
+    The tasks of a token that merely expires continue, because a clock may be ahead for a while.
+    """
+    access = transaction.access
+    id_or_name = command.id
+    matching = [token for token in access.tokens.values() if id_or_name in (token.id, token.name)]
+    if matching:
+        matching.sort(key=lambda token: (token.expires_ms, token.id))
+        revoked_ids = {token.id for token in matching}
+        transaction.access = replace(
+            access, tokens={key: token for key, token in access.tokens.items() if key not in revoked_ids}
+        )
+        for token in matching:
+            transaction.emit(EventType.TOKEN_REVOKED, {"id": token.id, "name": token.name})
+        for task in [transaction.tasks[key] for key in sorted(transaction.tasks)]:
+            if task.token in revoked_ids and task.status is not TaskStatus.REVERTING:
+                explanation = Explanation.of(None, SubmitterTokenRevoked(task.submitted_by))
+                wind_down(
+                    transaction,
+                    task,
+                    commands.CancelTask.kind,
+                    TaskStatus.CANCELLED,
+                    explanation,
+                    run_reasons.CANCELLED,
+                )
+        return results.ok(id=matching[-1].id)
+    if id_or_name in access.joins:
+        transaction.access = replace(
+            access, joins={key: token for key, token in access.joins.items() if key != id_or_name}
+        )
+        transaction.emit(EventType.TOKEN_REVOKED, {"id": id_or_name, "name": ""})
+        return results.ok(id=id_or_name)
+    return results.refuse(
+        results.NOT_FOUND,
+        f"there is no token {results.quoted(id_or_name)}",
+        hint=InspectWith("raftchaos token list", "all"),
+    )
+
+
+def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken) -> CommandResult:
+    """Check a join token that a peer has proved to hold, and record its use. Expiry is decided by log time."""
+    token = transaction.access.joins.get(command.id)
+    hint = "make a new one with `raftchaos token create --join`"
+    if token is None:
+        return results.refuse(results.UNAUTHENTICATED, "the join token is unknown or was revoked", hint=hint)
+    if transaction.context.wall_ms >= token.expires_ms:
+        return results.refuse(results.UNAUTHENTICATED, "the join token has expired", hint=hint)
+    if token.single and (token.spent_by, token.spent_directory) not in (("", ""), (command.name, command.directory)):
+        return results.refuse(
+            results.UNAUTHENTICATED,
+            f"the join token was valid for one peer, and {token.spent_by} has used it",
+            hint=hint,
+        )
+    if not is_name(command.name) or not 0 < len(command.directory) <= 2 * limits.MAX_NAME_LENGTH:
+        return results.refuse(results.USAGE, "invalid node name or data directory id")
+    used_token = replace(token, spent_by=command.name, spent_directory=command.directory)
+    transaction.access = replace(transaction.access, joins={**transaction.access.joins, command.id: used_token})
+    return results.ok()
+
+
+def trust_authority(transaction: Transaction, command: commands.TrustAuthority) -> CommandResult:
+    """Trust an additional CA or, with `only`, this CA alone, as a new cluster does."""
+    if len(command.fingerprint) != _FINGERPRINT_LENGTH or not _HEXADECIMAL.issuperset(command.fingerprint):
+        return results.refuse(results.USAGE, "invalid CA fingerprint")
+    if not 0 < len(command.certificate) <= limits.MAX_PEM_LENGTH or not command.certificate.isascii():
+        return results.refuse(results.USAGE, "invalid CA certificate")
+    access = transaction.access
+    authority = TrustedAuthority(command.fingerprint, command.certificate)
+    event_data = {"fingerprint": command.fingerprint, "change": "trusted"}
+    if command.only or not access.authorities:
+        transaction.access = replace(
+            access, authorities={authority.fingerprint: authority}, signer=authority.fingerprint
+        )
+        # Join tokens and identities from another CA are void. Those made just before the first CA must stay.
+        if access.authorities:
+            transaction.access = replace(transaction.access, joins={}, identities={})
+        transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
+        return results.ok(existing=False)
+    if command.fingerprint in access.authorities:
+        return results.ok(existing=True)
+    if access.signer == list(access.authorities)[-1] and len(access.authorities) > 1:
+        return results.refuse(results.CONFLICT, "the previous CA rotation has not finished", hint=_ROTATION_HINT)
+    # A rotation whose CA does not sign yet is restarted, because that CA's key may be lost.
+    current_signer = {access.signer: access.authorities[access.signer]}
+    transaction.access = replace(access, authorities={**current_signer, authority.fingerprint: authority})
+    transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
+    return results.ok(existing=False)
+
+
+def sign_with(transaction: Transaction, command: commands.SignWith) -> CommandResult:
+    """Make a trusted CA the signer. The command is refused until every node trusts that CA."""
+    access = transaction.access
+    if command.fingerprint == access.signer:
+        return results.ok(existing=True)
+    if command.fingerprint not in access.authorities:
+        return results.refuse(results.NOT_FOUND, "this CA is not trusted")
+    lagging_nodes = [
+        name for name in sorted(transaction.nodes) if not _node_trusts(transaction, name, command.fingerprint)
+    ]
+    if lagging_nodes:
+        return results.refuse(
+            results.REFUSED, f"not trusted by {results.join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
+        )
+    # Join tokens hold the fingerprint of the CA that signed when they were made.
+    transaction.access = replace(access, signer=command.fingerprint, joins={})
+    transaction.emit(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "signs"})
+    return results.ok()
+
+
+def drop_authority(transaction: Transaction, command: commands.DropAuthority) -> CommandResult:
+    """Stop trusting a CA. Refuse for the signer, and until every node has a certificate from the signer."""
+    access = transaction.access
+    if command.fingerprint not in access.authorities:
+        return results.ok(existing=False)
+    if command.fingerprint == access.signer:
+        return results.refuse(
+            results.REFUSED, "this CA still signs certificates", hint="`raftchaos ca rotate` makes a new one"
+        )
+    lagging_nodes = [
+        name for name in sorted(transaction.nodes) if not _has_certificate_from(transaction, name, access.signer)
+    ]
+    if lagging_nodes:
+        return results.refuse(
+            results.REFUSED, f"{results.join_names(lagging_nodes)} has no new certificate", hint=_ROTATION_HINT
+        )
+    remaining = {key: authority for key, authority in access.authorities.items() if key != command.fingerprint}
+    transaction.access = replace(access, authorities=remaining)
+    transaction.emit(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "dropped"})
+    return results.ok()
+
+
+def report_identity(transaction: Transaction, command: commands.ReportIdentity) -> CommandResult:
+    """Record which CAs a node trusts, and which one issued its certificate."""
+    node = transaction.nodes.get(command.name)
+    if node is None or node.incarnation != command.incarnation:
+        return results.refuse(
+            results.NOT_FOUND, f"this incarnation of {results.quoted(command.name)} is not registered"
+        )
+    trusted_fingerprints = set(transaction.access.authorities)
+    trusts = tuple(sorted(trusted_fingerprints.intersection(command.trusts)))
+    issuer = command.issuer if command.issuer in trusted_fingerprints else ""
+    identity = NodeIdentity(command.name, trusts, issuer, admitted_key(transaction, command.name))
+    transaction.access = replace(
+        transaction.access, identities={**transaction.access.identities, command.name: identity}
+    )
+    return results.ok()
+
+
+def admitted_key(transaction: Transaction, name: str) -> str:
+    """Return the hash of the key with which a node was admitted, or an empty string."""
+    identity = transaction.access.identities.get(name)
+    return identity.key if identity is not None else ""
+
+
+def pin_key(transaction: Transaction, name: str, key: str) -> None:
+    """Bind a node name to a key, so that a join token cannot obtain a certificate for that name with another key."""
+    if key:
+        identities = {**transaction.access.identities, name: NodeIdentity(name, (), "", key)}
+        transaction.access = replace(transaction.access, identities=identities)
+
+
+def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
+    """Reject the certificates of a removed node from this entry on."""
+    revoked = dict(transaction.access.revoked)
+    while len(revoked) >= limits.MAX_REVOKED_DIRECTORIES:
+        del revoked[min(revoked, key=lambda key: (revoked[key], key))]
+    revoked[directory] = transaction.context.index
+    identities = {key: identity for key, identity in transaction.access.identities.items() if key != name}
+    transaction.access = replace(transaction.access, revoked=revoked, identities=identities)
+
+
+_ROTATION_HINT: Final = "`raftchaos ca show` lists the nodes that are behind; start them, or remove them"
+
+
+def _name_taken_hint(name: str) -> str:
+    return f"choose another name, or `raftchaos token revoke {name}` first"
+
+
+def _node_trusts(transaction: Transaction, name: str, fingerprint: str) -> bool:
+    identity = transaction.access.identities.get(name)
+    return identity is not None and fingerprint in identity.trusts
+
+
+def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str) -> bool:
+    identity = transaction.access.identities.get(name)
+    return identity is not None and identity.issuer == fingerprint
+
+
+def _evict_expired_tokens(tokens: dict[str, _Token], max_valid: int) -> None:
+    """Evict the tokens that expire first, once there are twice as many as may be valid at a time.
+
+    This needs no clock: at least half of the tokens have expired, and those sort first. A clock that is ahead for a
+    while therefore invalidates tokens only temporarily.
+    """
+    while len(tokens) >= 2 * max_valid:
+        del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
+
+
+def _token_problem(token_id: str, digest: bytes, seconds: float) -> str:
+    checks: list[tuple[Any, str]] = [
+        (len(token_id) == _TOKEN_ID_LENGTH and _HEXADECIMAL.issuperset(token_id), "invalid token id"),
+        (len(digest) == _DIGEST_BYTES, "invalid token hash or key, expected 32 bytes"),
+        (
+            0 < seconds <= limits.MAX_TOKEN_LIFETIME,
+            f"found a lifetime of {seconds:g} s, at most {limits.MAX_TOKEN_LIFETIME:g} s are allowed",
+        ),
+    ]
+    return next((problem for passed, problem in checks if not passed), "")
+
+
+def _caller_name(transaction: Transaction) -> str:
+    caller = transaction.context.caller
+    return results.clip(caller.name, limits.MAX_NAME_LENGTH) if caller is not None else ""
+
+
+def is_token_valid(transaction: Transaction, token_id: str) -> bool:
+    """Return whether the API token with this ID exists and has not expired."""
+    token = transaction.access.tokens.get(token_id)
+    return token is not None and token.expires_ms > transaction.context.wall_ms
+
+
+def check_caller(transaction: Transaction) -> CommandResult | None:
+    """Refuse a command whose caller's token was revoked or has expired.
+
+    The check is repeated here because the peer that accepted the request may lag behind the log.
+    """
+    caller = transaction.context.caller
+    if caller is None or not caller.token or is_token_valid(transaction, caller.token):
+        return None
+    return results.refuse(results.UNAUTHENTICATED, f"the token {caller.name} was revoked or has expired")

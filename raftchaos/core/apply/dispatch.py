@@ -1,0 +1,102 @@
+"""Dispatches each command to its handler. This is the only way in which the replicated state changes.
+
+Handlers must be deterministic: they read no clock, use no randomness, iterate in sorted order, and call no library
+whose results differ between releases. They refuse a bad command instead of raising, because an exception would crash
+every replica in turn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raftchaos.core.apply import access, halts, nodes, outbox, runs, schedules, tasks
+from raftchaos.core.apply import explore as apply_explore
+from raftchaos.core.apply.transaction import EntryContext, Transaction
+from raftchaos.core.fsm import commands, results
+from raftchaos.core.fsm.commands import Command
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.model.events import Event
+
+__all__ = ["ApplyOutcome", "EntryContext", "apply"]
+
+Handler = Callable[[Transaction, Any], CommandResult]
+
+HANDLERS: dict[type[Command], Handler] = {
+    commands.LeaderStarted: nodes.leader_started,
+    commands.AdmitNode: nodes.admit_node,
+    commands.RegisterNode: nodes.register_node,
+    commands.UpdateProxies: nodes.update_proxies,
+    commands.NodeFailed: nodes.node_failed,
+    commands.NodeActive: nodes.node_active,
+    commands.NodeDegraded: nodes.node_degraded,
+    commands.DrainNode: nodes.drain_node,
+    commands.RemoveNode: nodes.remove_node,
+    commands.SubmitTask: tasks.submit_task,
+    commands.CancelTask: tasks.cancel_task,
+    commands.PauseTask: tasks.pause_task,
+    commands.ResumeTask: tasks.resume_task,
+    commands.ApproveTask: tasks.approve_task,
+    commands.CallHooks: tasks.call_hooks,
+    commands.HookCalled: tasks.hook_called,
+    commands.ReplacePods: tasks.replace_pods,
+    commands.WindDownTask: tasks.wind_down_task,
+    commands.JudgeStep: tasks.record_step_evaluation,
+    commands.RecordFindings: apply_explore.record_findings,
+    commands.EndSearch: apply_explore.end_search,
+    commands.WatchRecovery: tasks.watch_recovery,
+    commands.FinishTask: tasks.finish_task,
+    commands.PlanRuns: runs.plan_runs,
+    commands.OmitRuns: runs.plan_runs,
+    commands.SkipRun: runs.skip_run,
+    commands.StartRun: runs.start_run,
+    commands.RunActive: runs.run_active,
+    commands.RunFinished: runs.run_finished,
+    commands.SaveSchedule: schedules.save_schedule,
+    commands.SuspendSchedule: schedules.suspend_schedule,
+    commands.DropSchedule: schedules.drop_schedule,
+    commands.FireSchedule: schedules.fire_schedule,
+    commands.AddFreeze: schedules.add_freeze,
+    commands.DropFreeze: schedules.drop_freeze,
+    commands.Halt: halts.halt,
+    commands.Resume: halts.resume,
+    commands.CreateToken: access.create_token,
+    commands.CreateJoinToken: access.create_join_token,
+    commands.RevokeToken: access.revoke_token,
+    commands.SpendJoinToken: access.spend_join_token,
+    commands.TrustAuthority: access.trust_authority,
+    commands.SignWith: access.sign_with,
+    commands.DropAuthority: access.drop_authority,
+    commands.ReportIdentity: access.report_identity,
+    commands.NoticesDelivered: outbox.notices_delivered,
+}
+"""The handler of each command."""
+
+
+class ApplyOutcome(NamedTuple):
+    """The new state, the result for the proposer, and the events of an applied command."""
+
+    state: ClusterState
+    result: CommandResult
+    events: tuple[Event, ...]
+
+
+def apply(state: ClusterState, command: Command, context: EntryContext) -> ApplyOutcome:
+    """Apply a command to a state.
+
+    A refused command changes nothing. The exception is `StartRun`, which records what the run is waiting for, or skips
+    the run if its node has no target for it.
+    """
+    current_term = max(state.term, context.term)
+    if isinstance(command, commands.LeaderCommand) and command.term < current_term:
+        message = f"the command has term {command.term}, the current one is {current_term}"
+        return ApplyOutcome(state, results.refuse(results.STALE_TERM, message), ())
+    transaction = Transaction(state, context)
+    # A halt was obeyed when it was requested, so it is logged even if its caller's token has expired meanwhile.
+    refusal = access.check_caller(transaction) if not isinstance(command, commands.Halt) else None
+    if refusal is not None:
+        return ApplyOutcome(state, refusal, ())
+    result = HANDLERS[type(command)](transaction, command)
+    outbox.enqueue_notices(transaction)
+    return ApplyOutcome(transaction.commit(), result, tuple(transaction.events))

@@ -1,0 +1,71 @@
+"""Handlers for the commands that record the findings of an exploration and end it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply.tasks import stop_runs
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.explore.participants import absent_proxies
+from raftchaos.core.fsm import commands, results
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.model.events import EventType
+from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.weak_spots import Findings
+from raftchaos.records.record import pack
+
+
+def record_findings(transaction: Transaction, command: commands.RecordFindings) -> CommandResult:
+    """Store the findings of an exploration. The last ones may arrive after its runs have ended."""
+    task = transaction.tasks.get(command.id)
+    findings = command.findings
+    if task is None:
+        return results.task_not_found(command.id)
+    exploration = task.orchestration.explore
+    exploration_state = task.searched
+    if exploration is None or any(index >= len(exploration.candidates) for index in _candidate_indexes(findings)):
+        return results.refuse(results.REFUSED, f"the task {task.id} does not search among these faults")
+    if (size := len(pack(findings))) > limits.MAX_FINDINGS_BYTES:
+        return results.refuse(results.REFUSED, f"found findings of {size} bytes, expected {limits.MAX_FINDINGS_BYTES}")
+    known_weak_spots = {spot.faults for spot in exploration_state.findings.weak_spots}
+    for spot in findings.weak_spots:
+        if spot.faults not in known_weak_spots:
+            data = {"faults": [str(exploration.candidates[index]) for index in spot.faults]}
+            transaction.emit(EventType.WEAK_SPOT_FOUND, {**data, "endpoints": list(spot.endpoints)}, task=task.id)
+    if findings.turn is not None:
+        exploration_state = replace(exploration_state, last_turn=findings.turn, turn_ended_ms=0)
+    elif exploration_state.findings.turn is not None and task.final is None and not exploration_state.over:
+        exploration_state = replace(exploration_state, turn_ended_ms=transaction.context.wall_ms)
+    transaction.tasks.put(task.id, replace(task, searched=replace(exploration_state, findings=findings)))
+    return results.ok(task=task.id)
+
+
+def _candidate_indexes(findings: Findings) -> Iterator[int]:
+    """Yield the index of every candidate fault that the findings refer to."""
+    for spot in findings.weak_spots:
+        yield from spot.faults
+        yield from (index for arm in spot.arms for index in arm.faults)
+    yield from (index for fault_set in findings.cells for index in fault_set.faults)
+    yield from (strain.fault for strain in findings.strains)
+    yield findings.turn or 0
+
+
+def end_search(transaction: Transaction, command: commands.EndSearch) -> CommandResult:
+    """End an exploration and revert its runs. The task continues, so that the recovery can be evaluated."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if task.searched.over:
+        return results.ok(task=task.id, existing=True)
+    if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or not command.reason:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or is not an exploration")
+    reason = results.clip(command.reason, limits.MAX_RUN_REASON_BYTES)
+    exploration_state = replace(
+        task.searched, over=reason, absent=absent_proxies(task.orchestration.explore, transaction.runs_of(task.id))
+    )
+    transaction.tasks.put(task.id, replace(task, searched=exploration_state))
+    stop_runs(transaction, task.id, command.kind, reason)
+    return results.ok(task=task.id)

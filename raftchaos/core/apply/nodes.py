@@ -1,0 +1,349 @@
+"""Handlers for the commands that maintain the node registry and record the leader.
+
+An *incarnation* is one start of a peer. Commands about a node's status name the incarnation, so that a late command
+cannot affect a peer that has restarted since.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply import outbox, transitions
+from raftchaos.core.apply.access import admitted_key, pin_key, revoke_node
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.fsm import commands, results, run_reasons
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.planning import admission
+from raftchaos.hints import InspectWith
+from raftchaos.model.events import EventType
+from raftchaos.model.names import is_label, is_name, is_proxy_name
+from raftchaos.model.nodes import Node, NodeIncident, NodeStatus
+from raftchaos.model.runs import RunStatus
+
+_MAX_ADDRESS_LENGTH = 300
+_MAX_VERSION_LENGTH = 64
+_SHA256_HEX_LENGTH = 64
+
+
+def leader_started(transaction: Transaction, command: commands.LeaderStarted) -> CommandResult:
+    """Record a leader and its term."""
+    if (command.term, command.leader) != transaction.leadership[:2]:
+        data = {"leader": command.leader, "term": command.term}
+        transaction.emit(EventType.LEADER_CHANGED, data, node=command.leader)
+    transaction.leadership = (command.term, command.leader, transaction.context.wall_ms)
+    return results.ok(term=command.term)
+
+
+def admit_node(transaction: Transaction, command: commands.AdmitNode) -> CommandResult:
+    """Bind a name to a data directory before its peer may vote. The node counts as failed until it registers."""
+    problem = _identity_problem(command)
+    if not problem and len(command.key) not in (0, _SHA256_HEX_LENGTH):
+        problem = "invalid hash of a key"
+    if problem:
+        return results.refuse(results.USAGE, problem)
+    existing = transaction.nodes.get(command.name)
+    if existing is not None:
+        if existing.directory != command.directory:
+            return _name_taken(command.name)
+        if admitted_key(transaction, command.name) != command.key:
+            return _key_mismatch(command.name)
+        return results.ok(existing=True)
+    if command.directory in transaction.access.revoked:
+        return results.refuse(
+            results.REFUSED,
+            f"the data directory of {command.name} belonged to a node that was removed",
+            hint="start it with an empty data directory (--data-dir)",
+        )
+    if len(transaction.nodes) >= limits.MAX_NODES:
+        return results.refuse(results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum")
+    node = Node(
+        name=command.name,
+        incarnation=0,
+        directory=command.directory,
+        raft_address=command.raft_address,
+        api_address=command.api_address,
+        status=NodeStatus.FAILED,
+        reasons=("it has not started as a member yet",),
+    )
+    if admission.used_bytes(transaction.base) + admission.max_node_bytes(node) > limits.MAX_ACTIVE_STATE_BYTES:
+        return results.refuse(results.REFUSED, f"the replicated state has no space for {command.name}")
+    transaction.nodes.put(node.name, node)
+    pin_key(transaction, command.name, command.key)
+    return results.ok()
+
+
+def register_node(transaction: Transaction, command: commands.RegisterNode) -> CommandResult:
+    """Register a new incarnation of a peer, which replaces any earlier one."""
+    problem = _registration_problem(command)
+    if problem:
+        return results.refuse(results.USAGE, problem)
+    existing = transaction.nodes.get(command.name)
+    if existing is None:
+        if len(transaction.nodes) >= limits.MAX_NODES:
+            return results.refuse(
+                results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum"
+            )
+    elif existing.directory != command.directory:
+        return _name_taken(command.name)
+    elif existing.incarnation >= command.incarnation:
+        if existing.incarnation == command.incarnation:
+            return results.ok(incarnation=existing.incarnation, existing=True)
+        return results.refuse(
+            results.CONFLICT,
+            f"incarnation {command.incarnation} of {command.name} was superseded by {existing.incarnation}",
+            hint="two peers run from copies of one data directory; stop one of them",
+        )
+    node = _build_node(command, existing)
+    if existing is not None and existing.incarnation:
+        now_ms = transaction.context.wall_ms
+        node = replace(node, troubles=_updated_troubles(existing, now_ms, run_reasons.RESTARTED, now_ms))
+    receiver_names = outbox.receiver_names(
+        [*(other for name, other in transaction.nodes.items() if name != node.name), node]
+    )
+    if len(receiver_names) > limits.MAX_NOTIFIERS:
+        return results.refuse(
+            results.REFUSED,
+            f"the nodes have notifiers with {len(receiver_names)} different names, "
+            f"expected at most {limits.MAX_NOTIFIERS}",
+            hint="give a notifier the same name in the config file of each peer",
+        )
+    if existing is None or admission.max_node_bytes(node) > admission.max_node_bytes(existing):
+        extra_bytes = admission.max_node_bytes(node) - (admission.max_node_bytes(existing) if existing else 0)
+        if extra_bytes > admission.free_bytes(transaction.base):
+            return results.refuse(
+                results.REFUSED, f"no space for {command.name}: its record takes {extra_bytes} more bytes"
+            )
+    transaction.nodes.put(node.name, node)
+    data = {"incarnation": node.incarnation, "version": node.version}
+    transaction.emit(EventType.NODE_REGISTERED, data, node=node.name)
+    _end_earlier_runs(transaction, node)
+    outbox.drop_unknown_receivers(transaction)
+    return results.ok(incarnation=node.incarnation)
+
+
+def update_proxies(transaction: Transaction, command: commands.UpdateProxies) -> CommandResult:
+    """Update the names of a node's proxies."""
+    node = transaction.nodes.get(command.name)
+    if node is None or node.incarnation != command.incarnation:
+        return _incarnation_not_found(command.name, command.incarnation)
+    name_lists = command.proxies, command.called
+    if not all(len(names) <= limits.MAX_PROXIES and all(map(is_proxy_name, names)) for names in name_lists):
+        return results.refuse(results.USAGE, f"found invalid proxy names, or more than {limits.MAX_PROXIES} proxies")
+    updated = replace(node, proxies=tuple(sorted(set(command.proxies))), called=tuple(sorted(set(command.called))))
+    extra_bytes = admission.max_node_bytes(updated) - admission.max_node_bytes(node)
+    if extra_bytes > 0 and extra_bytes > admission.free_bytes(transaction.base):
+        return results.refuse(results.REFUSED, "the replicated state has no space for more proxies")
+    transaction.nodes.put(node.name, updated)
+    return results.ok()
+
+
+def node_failed(transaction: Transaction, command: commands.NodeFailed) -> CommandResult:
+    """Mark a node as failed and end its runs. Its lease has expired, so its faults are already reverted."""
+    node = transaction.nodes.get(command.name)
+    if node is None or node.incarnation != command.incarnation:
+        return _incarnation_not_found(command.name, command.incarnation)
+    if node.status is NodeStatus.FAILED:
+        return results.ok(existing=True)
+    status_reason = "the leader could not renew its lease"
+    troubles = _updated_troubles(node, transaction.context.wall_ms, run_reasons.NODE_FAILED)
+    _set_status(
+        transaction, node, NodeStatus.FAILED, (status_reason,), troubles, failed_index=transaction.context.index
+    )
+    for key in sorted(transaction.runs):
+        run = transaction.runs[key]
+        if run.node != node.name:
+            continue
+        if run.live:
+            transaction.transition_run(run, command.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED)
+        elif run.status is RunStatus.PLANNED:
+            skip_reason = run_reasons.NODE_DRAINED if node.drained else run_reasons.NODE_FAILED
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=skip_reason)
+    return results.ok()
+
+
+def node_active(transaction: Transaction, command: commands.NodeActive) -> CommandResult:
+    """Mark a failed node as active again."""
+    node = transaction.nodes.get(command.name)
+    if node is None or node.incarnation != command.incarnation:
+        return _incarnation_not_found(command.name, command.incarnation)
+    if node.status is not NodeStatus.FAILED:
+        return results.ok(existing=True)
+    _set_status(transaction, node, NodeStatus.ACTIVE, (), _updated_troubles(node, transaction.context.wall_ms))
+    return results.ok()
+
+
+def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> CommandResult:
+    """Mark a node as degraded, or as healthy again. A failed node stays failed."""
+    node = transaction.nodes.get(command.name)
+    if node is None or node.incarnation != command.incarnation:
+        return _incarnation_not_found(command.name, command.incarnation)
+    if node.status is NodeStatus.FAILED:
+        return results.refuse(results.REFUSED, f"{node.name} is failed")
+    status_reasons = tuple(
+        results.clip(reason, limits.MAX_DEGRADED_REASON_BYTES)
+        for reason in command.reasons[: limits.MAX_DEGRADED_REASONS]
+    )
+    status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
+    if (status, status_reasons) != (node.status, node.reasons):
+        trouble = status_reasons[0] if status_reasons else ""
+        _set_status(
+            transaction, node, status, status_reasons, _updated_troubles(node, transaction.context.wall_ms, trouble)
+        )
+    return results.ok()
+
+
+def drain_node(transaction: Transaction, command: commands.DrainNode) -> CommandResult:
+    """Stop giving a node new runs, or start again."""
+    node = transaction.nodes.get(command.name)
+    if node is None:
+        return _node_not_found(command.name)
+    if node.drained != command.drained:
+        transaction.nodes.put(node.name, replace(node, drained=command.drained))
+        status = str(node.status)
+        data = {"from": status, "to": status, "drained": command.drained, "reasons": list(node.reasons)}
+        transaction.emit(EventType.NODE_STATUS, data, node=node.name)
+    return results.ok(drained=command.drained)
+
+
+def remove_node(transaction: Transaction, command: commands.RemoveNode) -> CommandResult:
+    """Remove a node from the registry, which frees its name for a new peer."""
+    node = transaction.nodes.get(command.name)
+    if node is None or command.directory not in ("", node.directory):
+        return _node_not_found(command.name)
+    live_runs = sum(1 for run in transaction.runs.values() if run.node == node.name and run.live)
+    if live_runs:
+        return results.refuse(
+            results.REFUSED,
+            f"{node.name} is {node.status} and has {live_runs} runs",
+            hint=f"`raftchaos node drain {node.name}` gives it no new ones; remove it when they have ended",
+        )
+    if len(transaction.nodes) == 1:
+        return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
+    transaction.nodes.drop(node.name)
+    revoke_node(transaction, node.name, node.directory)
+    for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
+        transaction.unreverted.drop(key)
+    for key in sorted(transaction.runs):
+        run = transaction.runs[key]
+        if run.node == node.name and run.status is RunStatus.PLANNED:
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NODE_REMOVED)
+    transaction.emit(EventType.NODE_REMOVED, {"incarnation": node.incarnation}, node=node.name)
+    outbox.drop_unknown_receivers(transaction)
+    return results.ok(removed=node.name)
+
+
+def _build_node(command: commands.RegisterNode, existing: Node | None) -> Node:
+    return Node(
+        name=command.name,
+        incarnation=command.incarnation,
+        directory=command.directory,
+        raft_address=command.raft_address,
+        api_address=command.api_address,
+        drained=existing.drained if existing else False,
+        labels={key: command.labels[key] for key in sorted(command.labels)},
+        capabilities=tuple(sorted(set(command.capabilities))),
+        proxies=tuple(sorted(set(command.proxies))),
+        version=command.version,
+        failed_index=existing.failed_index if existing else 0,
+        notifiers=tuple(sorted(set(command.notifiers))),
+        environment=command.environment,
+    )
+
+
+def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> str:
+    """Return why the identity that a peer claims is invalid, or an empty string."""
+    checks: list[tuple[Any, str]] = [
+        (is_name(command.name), "invalid node name, expected a DNS label"),
+        (0 < len(command.directory) <= limits.MAX_NAME_LENGTH * 2, "invalid id of a data directory"),
+        (
+            max(len(command.raft_address), len(command.api_address)) <= _MAX_ADDRESS_LENGTH,
+            "found an address that is too long",
+        ),
+    ]
+    return next((problem for passed, problem in checks if not passed), "")
+
+
+def _registration_problem(command: commands.RegisterNode) -> str:
+    """Return why a registration is invalid, or an empty string."""
+    checks: list[tuple[Any, str]] = [
+        (command.incarnation > 0, "found an incarnation below 1"),
+        (len(command.labels) <= limits.MAX_LABELS, f"found more than {limits.MAX_LABELS} labels"),
+        (all(is_label(text) for label in command.labels.items() for text in label), "invalid label"),
+        (len(command.capabilities) <= limits.MAX_PROXIES, "found too many capabilities"),
+        (
+            all(0 < len(capability) <= limits.MAX_NAME_LENGTH for capability in command.capabilities),
+            "invalid capability",
+        ),
+        (len(command.proxies) <= limits.MAX_PROXIES, f"found more than {limits.MAX_PROXIES} proxies"),
+        (all(is_proxy_name(name) for name in command.proxies), "invalid name of a proxy"),
+        (len(command.version) <= _MAX_VERSION_LENGTH, "found a version that is too long"),
+        (len(command.notifiers) <= limits.MAX_NOTIFIERS, f"found more than {limits.MAX_NOTIFIERS} notifiers"),
+        (all(is_name(name) for name in command.notifiers), "invalid name of a notifier"),
+        (not command.environment or is_name(command.environment), "invalid name of an environment"),
+    ]
+    return _identity_problem(command) or next((problem for passed, problem in checks if not passed), "")
+
+
+def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
+    """End the runs of earlier incarnations. A peer registers only after it has reverted their faults."""
+    for key in sorted(transaction.runs):
+        run = transaction.runs[key]
+        if run.node == node.name and run.live and run.incarnation < node.incarnation:
+            transaction.transition_run(run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=run_reasons.RESTARTED)
+    for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
+        transaction.unreverted.drop(key)
+
+
+def _updated_troubles(node: Node, now_ms: int, new_trouble: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
+    """Return a node's recent troubles with the current one closed, and with `new_trouble` added if it is set."""
+    closed = tuple(trouble if trouble.until_ms else replace(trouble, until_ms=now_ms) for trouble in node.troubles)
+    if not new_trouble:
+        return closed
+    return (*closed, NodeIncident(new_trouble, now_ms, until_ms, called=bool(node.called)))[-limits.MAX_NODE_TROUBLES :]
+
+
+def _set_status(
+    transaction: Transaction,
+    node: Node,
+    status: NodeStatus,
+    status_reasons: tuple[str, ...],
+    troubles: tuple[NodeIncident, ...],
+    **changes: Any,
+) -> None:
+    transaction.nodes.put(node.name, replace(node, status=status, reasons=status_reasons, troubles=troubles, **changes))
+    data = {"from": str(node.status), "to": str(status), "drained": node.drained, "reasons": list(status_reasons)}
+    transaction.emit(EventType.NODE_STATUS, data, node=node.name)
+
+
+def _key_mismatch(name: str) -> CommandResult:
+    return results.refuse(
+        results.CONFLICT,
+        f"{name} is already a node, and this request is not signed with its key",
+        hint=f"keep `identity` in the data directory of {name}, or `raftchaos node remove {name}` and join with an "
+        "empty data directory",
+    )
+
+
+def _name_taken(name: str) -> CommandResult:
+    return results.refuse(
+        results.CONFLICT,
+        f"the name {name} is taken by a peer with another data directory",
+        hint=f"remove the old peer with `raftchaos node remove {name}`, or choose another name",
+    )
+
+
+def _node_not_found(name: str) -> CommandResult:
+    return results.refuse(
+        results.NOT_FOUND,
+        f"there is no node {results.quoted(name)}",
+        hint=InspectWith("raftchaos node list", "the nodes"),
+    )
+
+
+def _incarnation_not_found(name: str, incarnation: int) -> CommandResult:
+    return results.refuse(
+        results.NOT_FOUND, f"incarnation {incarnation} of {results.quoted(name)} is not the registered one"
+    )

@@ -1,0 +1,114 @@
+"""A transactional outbox, which keeps notices in the replicated state until every receiver has them.
+
+`apply` adds a notice for each event that must not be missed. The leader delivers it, and `NoticesDelivered` removes it.
+If a leader dies in between, the next one delivers it again, so delivery is at least once, always with the same ID.
+Notices are kept only for receivers that a registered node names, so a cluster without receivers keeps none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.fsm import task_summary
+from raftchaos.core.fsm.commands import NoticesDelivered
+from raftchaos.core.fsm.notices import Notice, NoticeKind
+from raftchaos.core.fsm.results import CommandResult, clip, ok
+from raftchaos.model.events import Event, EventType
+from raftchaos.model.nodes import Node
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.model.runs import RunStatus
+
+_MAX_REASON_CODES: Final = 4  # bounds the size of a notice; later reasons only add context
+
+
+def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
+    """Return the sorted names of all receivers that these nodes have."""
+    return tuple(sorted({name for node in nodes for name in node.notifiers}))
+
+
+def enqueue_notices(transaction: Transaction) -> None:
+    """Add a notice for each important event of a command. If the outbox is full, drop and count the oldest."""
+    if not transaction.events:
+        return
+    important_events = [(event, kind) for event in transaction.events if (kind := _notice_kind(event)) is not None]
+    if not important_events:
+        return
+    names = receiver_names(transaction.nodes.values())
+    if not names:
+        return
+    for event, kind in important_events:
+        notice = _build_notice(event, kind, names)
+        if kind is NoticeKind.VERDICT:
+            notice = _with_explanation(
+                notice, task_summary.decode_summary(transaction.finished[event.task]).explanation
+            )
+        transaction.notices.put(notice.id, notice)
+    while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
+        transaction.notices.drop(next(iter(transaction.notices)))
+        transaction.notices_dropped += 1
+
+
+def drop_unknown_receivers(transaction: Transaction) -> None:
+    """Stop waiting for receivers that no registered node has anymore."""
+    registered = frozenset(receiver_names(transaction.nodes.values()))
+    for notice in list(transaction.notices.values()):
+        _set_waiting(transaction, notice, tuple(name for name in notice.waiting if name in registered))
+
+
+def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
+    """Record that a receiver has these notices, and remove those that every receiver has."""
+    count = 0
+    for key in command.ids[: limits.MAX_PENDING_NOTICES]:
+        notice = transaction.notices.get(key)
+        if notice is not None and command.notifier in notice.waiting:
+            _set_waiting(transaction, notice, tuple(name for name in notice.waiting if name != command.notifier))
+            count += 1
+    return ok(delivered=count)
+
+
+def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, ...]) -> None:
+    if not waiting:
+        transaction.notices.drop(notice.id)
+    elif waiting != notice.waiting:
+        transaction.notices.put(notice.id, replace(notice, waiting=waiting))
+
+
+def _notice_kind(event: Event) -> NoticeKind | None:
+    if event.type is EventType.HALTED:
+        return NoticeKind.HALTED
+    if event.type is EventType.RUN_STATUS:
+        revert_failed = str(RunStatus.REVERT_FAILED)
+        has_just_failed = event.data["to"] == revert_failed and event.data["from"] != revert_failed
+        return NoticeKind.REVERT_FAILED if has_just_failed else None
+    return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
+
+
+def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
+    data = event.data
+    return Notice(
+        id=f"{event.index}-{event.number}",
+        kind=str(kind),
+        wall_ms=event.wall_ms,
+        task=event.task,
+        run=event.run,
+        node=event.node,
+        status="" if kind is NoticeKind.HALTED else str(data["to"]),
+        verdict=str(data.get("verdict", "")),
+        reason=clip(str(data["reason"]), limits.MAX_NOTICE_REASON_BYTES),
+        by=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
+        waiting=names,
+    )
+
+
+def _with_explanation(notice: Notice, explanation: Explanation) -> Notice:
+    return replace(
+        notice,
+        plain_reason=clip(describe_explanation(explanation, plain=True), limits.MAX_NOTICE_REASON_BYTES),
+        reason_codes=tuple(reason.code for reason in explanation.reasons[:_MAX_REASON_CODES]),
+    )

@@ -1,0 +1,74 @@
+"""Turns a saved state into the initial state of a new cluster, without anything tied to the old cluster's peers."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.core.apply import outbox
+from raftchaos.core.apply.tasks import finish, wind_down
+from raftchaos.core.apply.transaction import EntryContext, Transaction
+from raftchaos.core.fsm import commands, run_reasons, snapshot
+from raftchaos.core.fsm.access import Access
+from raftchaos.core.fsm.dedup import ResultCache
+from raftchaos.model.reasons.execution import RestoredFromBackup
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.runs import RunStatus
+from raftchaos.model.statuses import TaskStatus
+
+_RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredState:
+    """The initial state of a new cluster, and what was removed to produce it."""
+
+    state: bytes
+    """The encoded snapshot."""
+    index: int
+    """The snapshot's Raft index, which is one more than that of the saved state."""
+    ended_tasks: tuple[str, ...]
+    """The IDs of the tasks that were unfinished."""
+    dropped_nodes: tuple[str, ...]
+    """The names of the old cluster's nodes."""
+
+
+def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
+    """Return the initial state of a new cluster, given a snapshot of an old one.
+
+    All nodes, tokens and CAs are dropped. Unfinished tasks end as halted, or with the final status that they were about
+    to get. The history, the halts in effect and the IDs of earlier tasks are kept, and the audit trail continues.
+
+    Raises:
+        ValueError: If the snapshot is invalid.
+    """
+    saved = snapshot.unpack(data)
+    index = saved.applied_index + 1
+    transaction = Transaction(saved.state, EntryContext(index, wall_ms, 0))
+    unfinished = tuple(sorted(transaction.tasks))
+    for task_id in unfinished:
+        _halt_task(transaction, task_id)
+    nodes = tuple(sorted(transaction.nodes))
+    for run in sorted(transaction.unreverted):
+        transaction.unreverted.drop(run)
+    for name in nodes:
+        transaction.nodes.drop(name)
+    outbox.drop_unknown_receivers(transaction)
+    transaction.leadership = (0, "", 0)
+    transaction.access = Access()
+    state = transaction.commit()
+    packed = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), saved.last_audited_index))
+    return RestoredState(packed, index, unfinished, nodes)
+
+
+def _halt_task(transaction: Transaction, task_id: str) -> None:
+    task = transaction.tasks[task_id]
+    if task.status is not TaskStatus.REVERTING:
+        wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED_EXPLANATION, run_reasons.HALTED)
+    for run in transaction.runs_of(task_id):
+        if run.live:
+            transaction.transition_run(
+                run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED
+            )
+    task = transaction.tasks[task_id]
+    finish(transaction, task, commands.FinishTask.kind)

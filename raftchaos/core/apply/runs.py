@@ -1,0 +1,292 @@
+"""Handlers for the life cycle of a run.
+
+The leader *plans* a run. A node requests it, and the run is *granted* if the blast radius allows. The node then reports
+it as *active*, and finally as *finished*. A planned run that cannot take place is *skipped*.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply import transitions
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.fsm import commands, results, run_reasons
+from raftchaos.core.fsm.progress import ASSIGNED_MODES, Progress, slot_of, slots
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.planning import admission, blast_radius, capability
+from raftchaos.errors import UsageError
+from raftchaos.model.events import EventType
+from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.runs import ANY_NODE, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.tasks import Task
+
+_MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a command.
+
+
+def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
+    """Add the planner's next runs to a task, either all or none. Omitted runs are skipped immediately."""
+    omitted = isinstance(command, commands.OmitRuns)
+    task = transaction.tasks.get(command.task)
+    if task is None:
+        return results.task_not_found(command.task)
+    if task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
+    progress = Progress(task, transaction.runs_of(task.id))
+    planned: dict[RunId, float] = {}
+    filled_slots: set[tuple[int, int, str]] = set()
+    for text, seconds in command.runs:
+        run_id = _parse_run_id(text)
+        problem = (
+            "it is not a run id"
+            if run_id is None
+            else _planning_problem(progress.for_iteration(run_id.iteration), run_id, seconds)
+        )
+        if run_id is None or problem:
+            return results.refuse(results.REFUSED, f"{results.clip(text, 120)} cannot be planned: {problem}")
+        slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
+        if slot in filled_slots:
+            return results.refuse(results.REFUSED, f"{results.clip(text, 120)} cannot be planned: it is listed twice")
+        filled_slots.add(slot)
+        planned[run_id] = float(seconds)
+    if not planned:
+        return results.refuse(results.REFUSED, "the command names no runs")
+    if task.status is TaskStatus.PENDING:
+        started_ms = task.started_ms or transaction.context.wall_ms
+        transaction.transition_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
+    elif not omitted and task.resting_ms:
+        transaction.tasks.put(task.id, replace(task, resting_ms=0))
+    for run_id, seconds in planned.items():
+        planned_ms = transaction.context.wall_ms
+        run = Run(run_id, RunStatus.PLANNED, run_id.node, planned_ms=planned_ms, duration_seconds=seconds)
+        transaction.plan_run(run)
+        if omitted:
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.CONDITION_FALSE)
+    return results.ok(planned=len(planned))
+
+
+def skip_run(transaction: Transaction, command: commands.SkipRun) -> CommandResult:
+    """Skip a planned run."""
+    run = _find_run(transaction, command.run)
+    if run is None:
+        return _run_not_found(command.run)
+    if run.status is not RunStatus.PLANNED:
+        return results.refuse(results.REFUSED, f"the run is {run.status}")
+    transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=command.reason)
+    return results.ok()
+
+
+def start_run(transaction: Transaction, command: commands.StartRun) -> CommandResult:
+    """Grant a run to the requesting node. A refusal with `retryable` means that a later request may succeed."""
+    run = _find_run(transaction, command.run)
+    task = None if run is None else transaction.tasks.get(run.id.task)
+    if run is None or task is None:
+        return _run_not_found(command.run)
+    refusal = _check_start_request(transaction, task, run, command)
+    if refusal is not None:
+        return refusal
+    if not command.targets and task.orchestration.mode in ASSIGNED_MODES:
+        if run.node != ANY_NODE:  # An offer to any node stays open for the others.
+            transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NO_TARGET)
+        return results.refuse(results.REFUSED, f"{command.node} has no target for it: another node must take it")
+    wait_reason = blast_radius.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
+    if wait_reason:
+        # Recording the request keeps the planner from skipping a run that a node is waiting for.
+        waiting_run = replace(
+            run, asked_ms=transaction.context.wall_ms, reason=results.clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
+        )
+        transaction.runs.put(run.id, waiting_run)
+        return results.refuse(results.REFUSED, wait_reason, retryable=True)
+    transaction.transition_run(
+        run,
+        command.kind,
+        RunStatus.GRANTED,
+        node=command.node,
+        incarnation=command.incarnation,
+        targets=tuple(sorted(set(command.targets))),
+        granted_ms=transaction.context.wall_ms,
+        reason="",
+    )
+    services = _affected_services(task, command)
+    if services != task.services:
+        transaction.tasks.put(task.id, replace(task, services=services))
+    return results.ok(granted=True, run=str(run.id), durationSeconds=run.duration_seconds)
+
+
+def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
+    """Return a task's services together with those of this run, limited to the first ones by name."""
+    proxies = {
+        name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
+    }
+    names = {results.clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in proxies or {f"node:{command.node}"}}
+    return tuple(sorted(names.union(task.services))[: limits.MAX_TASK_SERVICES])
+
+
+def run_active(transaction: Transaction, command: commands.RunActive) -> CommandResult:
+    """Record that the faults of a granted run are active."""
+    run = _find_run(transaction, command.run)
+    if run is None:
+        return _run_not_found(command.run)
+    if (run.node, run.incarnation) != (command.node, command.incarnation):
+        return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
+    if run.status is RunStatus.ACTIVE:
+        return results.ok(existing=True)
+    if run.status is not RunStatus.GRANTED:
+        return results.refuse(results.REFUSED, f"the run is {run.status}")
+    transaction.transition_run(run, command.kind, RunStatus.ACTIVE, active_ms=transaction.context.wall_ms)
+    return results.ok()
+
+
+def run_finished(transaction: Transaction, command: commands.RunFinished) -> CommandResult:
+    """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
+    run = _find_run(transaction, command.run)
+    unreverted_run = None if (run_id := _parse_run_id(command.run)) is None else transaction.unreverted.get(run_id)
+    if run is None and unreverted_run is None:
+        return _run_not_found(command.run)
+    reported_run = run if run is not None else unreverted_run
+    assert reported_run is not None
+    if (
+        reported_run.node != command.node
+        or command.incarnation < reported_run.incarnation
+        or not reported_run.incarnation
+    ):
+        return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
+    if command.status not in transitions.REPORTABLE_STATUSES:
+        return results.refuse(results.USAGE, f"{results.quoted(command.status)} is not a final status of a run")
+    status = RunStatus(command.status)
+    if unreverted_run is not None and status is not RunStatus.REVERT_FAILED:
+        return _record_late_revert(transaction, unreverted_run, run, command)
+    if run is None:
+        return results.ok(existing=True)
+    effects = _bounded_effects(transaction, run, command)
+    if run.live:
+        reason = command.reason
+        was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
+        if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
+            reason = run.reason
+        if status is RunStatus.INTERRUPTED and reason == run_reasons.EXPLORATION_ENDED and run.active_ms:
+            status = RunStatus.SUCCEEDED  # The end of an exploration is the normal end of its runs.
+        transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
+        return results.ok()
+    if run.ended and not run.effects and effects:
+        _add_late_effects(transaction, run, effects)
+        return results.ok(late=True)
+    if run.ended:
+        return results.ok(existing=True)
+    return results.refuse(results.REFUSED, f"the run is {run.status}")
+
+
+def _check_start_request(
+    transaction: Transaction, task: Task, run: Run, command: commands.StartRun
+) -> CommandResult | None:
+    """Return a refusal if the node may not start this run, regardless of the blast radius."""
+    node = transaction.nodes.get(command.node)
+    if len(command.targets) > limits.MAX_RUN_TARGETS or any(
+        len(target) > _MAX_TARGET_LENGTH for target in command.targets
+    ):
+        return results.refuse(results.USAGE, f"expected at most {limits.MAX_RUN_TARGETS} targets with shorter names")
+    if transaction.halts:
+        return results.refuse(results.HALTED, "the cluster is halted")
+    if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
+        return results.refuse(
+            results.REFUSED, f"this incarnation of {results.clip(command.node, 80)} is not registered"
+        )
+    if node.status is not NodeStatus.ACTIVE:
+        return results.refuse(results.REFUSED, f"{node.name} is {node.status}", retryable=True)
+    if node.drained:
+        return results.refuse(results.REFUSED, f"{node.name} is drained", retryable=True)
+    if task.status is not TaskStatus.RUNNING:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
+    if run.status is not RunStatus.PLANNED:
+        return results.refuse(results.REFUSED, f"the run is {run.status}")
+    if run.node not in (node.name, ANY_NODE) or node.name not in task.targets:
+        return results.refuse(results.REFUSED, f"the run is not offered to {node.name}")
+    return _check_node_capability(node, task, run)
+
+
+def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
+    unsupported = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
+    if unsupported:
+        return results.refuse(results.REFUSED, f"{node.name} cannot run it: {results.join_names(unsupported, 3)}")
+    # The peer's environment may have changed since the task was submitted.
+    return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
+
+
+def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
+    """Return why a run cannot be planned now, or an empty string if it is the next attempt of its slot."""
+    task = progress.task
+    is_peer_to_peer = task.orchestration.mode is CoordinationMode.PEER_TO_PEER
+    if run.task != task.id or not 1 <= run.iteration <= task.iterations or run.attempt < 1:
+        return "it does not belong to the task"
+    if not 0 <= run.step < len(task.orchestration.steps):
+        return "the task has no such step"
+    if not 0 < seconds <= limits.MAX_STEP_DURATION:
+        return "its duration is out of range"
+    if (run.node == ANY_NODE) is not is_peer_to_peer or (not is_peer_to_peer and run.node not in task.targets):
+        return "its node is not a target"
+    slot = slot_of(task, run)
+    if slot not in slots(task, run.step, run.iteration):
+        return "the task has no such slot"
+    attempts = progress.attempts(run.step, slot)
+    if attempts and not attempts[-1].ended:
+        return f"{attempts[-1].id} has not ended"
+    expected, _ = progress.next_run(run.step, slot, run.node)
+    return "" if run == expected else f"the next attempt is {expected.attempt}"
+
+
+def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
+    """Return the reported effects within their limits: one per fault, with few, short, non-negative counters."""
+    task = transaction.tasks.get(run.id.task)
+    fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
+    bounded = []
+    for effect in command.effects[:fault_count]:
+        names = sorted(effect, key=lambda name: (name != TOUCHED_COUNTER, name))
+        valid_names = [
+            name for name in names if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH and effect[name] >= 0
+        ]
+        bounded.append({name: effect[name] for name in sorted(valid_names[: limits.MAX_EFFECT_COUNTERS])})
+    return tuple(bounded)
+
+
+def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect, ...]) -> None:
+    updated = replace(run, effects=effects)
+    transaction.runs.put(run.id, updated)
+    status = str(run.status)
+    data: dict[str, Any] = {"from": status, "to": status, "step": run.id.step, "reason": run.reason}
+    data["effects"] = [dict(effect) for effect in effects]
+    transaction.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+
+
+def _record_late_revert(
+    transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
+) -> CommandResult:
+    """Record that a failed revert has now succeeded. The run leaves the blast radius, but its task stays failed."""
+    transaction.unreverted.drop(unreverted_run.id)
+    if run is not None:
+        cleared = replace(run, targets=())
+        transaction.runs.put(run.id, cleared)
+        effects = _bounded_effects(transaction, run, command)
+        if effects and not run.effects:
+            _add_late_effects(transaction, cleared, effects)
+    return results.ok(reverted=True)
+
+
+def _parse_run_id(text: str) -> RunId | None:
+    try:
+        run_id = RunId.parse(text)
+    except UsageError:
+        return None
+    # Only the canonical form is accepted: int() also parses "+1", " 1" and "1_0", and not every integer can be stored.
+    return run_id if str(run_id) == text and len(text) <= limits.MAX_REASON_LENGTH else None
+
+
+def _find_run(transaction: Transaction, text: str) -> Run | None:
+    run_id = _parse_run_id(text)
+    return None if run_id is None else transaction.runs.get(run_id)
+
+
+def _run_not_found(text: str) -> CommandResult:
+    return results.refuse(results.NOT_FOUND, f"there is no run {results.quoted(text)} of an unfinished task")

@@ -1,0 +1,192 @@
+"""Handlers for the commands about schedules and freezes.
+
+A schedule *fires* when it is due, which starts a task or records why none was started. Its *owner* is the caller that
+last saved or resumed it. A *freeze* is a period during which no task is accepted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply.access import is_token_valid
+from raftchaos.core.apply.tasks import submit_task, wind_down
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.fsm import commands, results, run_reasons
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.planning import admission, targeting
+from raftchaos.hints import InspectWith
+from raftchaos.model.events import EventType
+from raftchaos.model.reasons.execution import ReplacedBySchedule
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.schedules import Firing, Schedule
+from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
+
+
+def scheduled_task_id(schedule: str, at_ms: int) -> str:
+    """Return the ID of the task that a schedule starts for this time, such as `nightly-20270131-020000`."""
+    return f"{schedule}-{datetime.fromtimestamp(at_ms // 1000, UTC):%Y%m%d-%H%M%S}"
+
+
+def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> CommandResult:
+    """Add or replace a schedule."""
+    schedule = command.schedule
+    existing = transaction.schedules.get(schedule.name)
+    if existing is None and len(transaction.schedules) >= limits.MAX_SCHEDULES:
+        return results.refuse(
+            results.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
+        )
+    if existing is None and not schedule.next_ms:  # An existing schedule may already have had its only firing.
+        message = f"the schedule {schedule.name} would never run: its only start time is in the past"
+        return results.refuse(results.REFUSED, message, hint="choose a time in the future")
+    orchestration = schedule.orchestration
+    nodes = transaction.base.nodes
+    refusals = admission.check_environment(nodes, targeting.select_nodes(nodes, orchestration).names, orchestration)
+    if refusals:
+        return refusals[0]
+    schedule = _rescheduled(transaction, schedule, schedule.next_ms, by=transaction.context.caller)
+    extra_bytes = admission.max_schedule_bytes(schedule) - (
+        0 if existing is None else admission.max_schedule_bytes(existing)
+    )
+    if extra_bytes > admission.free_bytes(transaction.base):
+        return results.refuse(
+            results.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of a schedule"
+        )
+    firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
+    transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
+    return results.ok(schedule=schedule.name, nextMs=schedule.next_ms)
+
+
+def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule) -> CommandResult:
+    """Suspend a schedule, or resume it on behalf of the caller."""
+    schedule = transaction.schedules.get(command.name)
+    if schedule is None:
+        return _schedule_not_found(command.name)
+    new_owner = None if command.suspended else transaction.context.caller
+    updated = replace(schedule, suspended=command.suspended)
+    transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, by=new_owner))
+    return results.ok(schedule=schedule.name)
+
+
+def drop_schedule(transaction: Transaction, command: commands.DropSchedule) -> CommandResult:
+    """Delete a schedule."""
+    if command.name not in transaction.schedules:
+        return _schedule_not_found(command.name)
+    transaction.schedules.drop(command.name)
+    return results.ok(schedule=command.name)
+
+
+def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> CommandResult:
+    """Start the task of a due schedule exactly once, and set the next due time."""
+    schedule = transaction.schedules.get(command.name)
+    if schedule is None:
+        return _schedule_not_found(command.name)
+    if schedule.suspended or schedule.next_ms != command.at_ms:
+        return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due since {command.at_ms}")
+    if not (command.reason or command.orchestration):
+        transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
+        return results.ok(schedule=schedule.name)
+    unfinished = [task for task in (firing.task for firing in schedule.firings) if task in transaction.tasks]
+    freeze_refusal = admission.check_freezes(transaction.base, transaction.context.wall_ms)
+    reason = (
+        command.reason
+        or _owner_problem(transaction, schedule)
+        or (str(freeze_refusal["error"]) if freeze_refusal else "")
+    )
+    if reason or command.orchestration is None:
+        return _record_firing(
+            transaction, schedule, command, Firing(command.at_ms, reason=results.clip(reason, limits.MAX_REASON_LENGTH))
+        )
+    if unfinished and schedule.policy is ConcurrencyPolicy.FORBID:
+        return _record_firing(
+            transaction, schedule, command, Firing(command.at_ms, reason=f"{unfinished[0]} is unfinished")
+        )
+    if unfinished and schedule.policy is ConcurrencyPolicy.REPLACE:
+        for previous_task in (transaction.tasks[key] for key in unfinished):
+            if previous_task.status is not TaskStatus.REVERTING:
+                explanation = Explanation.of(None, ReplacedBySchedule())
+                wind_down(
+                    transaction,
+                    previous_task,
+                    commands.CancelTask.kind,
+                    TaskStatus.CANCELLED,
+                    explanation,
+                    run_reasons.CANCELLED,
+                )
+        # The schedule stays due until these tasks have ended.
+        return results.ok(schedule=schedule.name, waiting=unfinished)
+    task_id = scheduled_task_id(schedule.name, command.at_ms)
+    result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
+    error = "" if result["ok"] else results.clip(str(result["error"]), limits.MAX_REASON_LENGTH)
+    return _record_firing(transaction, schedule, command, Firing(command.at_ms, "" if error else task_id, error))
+
+
+def _record_firing(
+    transaction: Transaction, schedule: Schedule, command: commands.FireSchedule, firing: Firing
+) -> CommandResult:
+    firings = _trim_firings(transaction, (*schedule.firings, firing), schedule.history_limit)
+    transaction.schedules.put(
+        schedule.name, _rescheduled(transaction, replace(schedule, firings=firings), command.next_ms)
+    )
+    data = {"schedule": schedule.name, "atMs": firing.at_ms, "reason": firing.reason}
+    transaction.emit(EventType.SCHEDULE_FIRED, data, task=firing.task)
+    return results.ok(schedule=schedule.name, task=firing.task, reason=firing.reason)
+
+
+def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, by: Caller | None = None) -> Schedule:
+    """Return the schedule with its next due time and, if `by` is given, with that caller as its owner."""
+    if by is not None:
+        schedule = replace(schedule, saved_by=by.name, by_token=bool(by.token), token=by.token)
+    return replace(schedule, next_ms=next_ms, planned_ms=transaction.context.wall_ms)
+
+
+def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
+    """Return why the owner's token no longer allows the schedule to start tasks, or an empty string."""
+    if not schedule.by_token or is_token_valid(transaction, schedule.token):
+        return ""
+    remedy = f"an operator can resume it with `raftchaos schedule resume {schedule.name}`"
+    return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
+
+
+def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
+    """Keep the newest `count` firings. Those with unfinished tasks go last, as the concurrency policy needs them."""
+    retained = list(firings)
+    while len(retained) > count:
+        retained.remove(next((firing for firing in retained if firing.task not in transaction.tasks), retained[0]))
+    return tuple(retained)
+
+
+def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> CommandResult:
+    """Add or replace a freeze."""
+    freeze = command.freeze
+    if freeze.to_ms <= freeze.from_ms:
+        return results.refuse(results.USAGE, "the freeze ends before it begins")
+    others = [other for key, other in transaction.freezes.items() if key != freeze.id]
+    unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
+    if unexpired_count >= limits.MAX_FREEZES:
+        return results.refuse(results.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
+    # Eviction waits this long because a clock that is temporarily ahead makes all freezes seem over.
+    if len(others) >= 2 * limits.MAX_FREEZES:
+        transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
+    transaction.freezes.put(freeze.id, replace(freeze, reason=results.clip(freeze.reason, limits.MAX_REASON_LENGTH)))
+    return results.ok(freeze=freeze.id)
+
+
+def drop_freeze(transaction: Transaction, command: commands.DropFreeze) -> CommandResult:
+    """Delete a freeze, ending it early."""
+    if command.id not in transaction.freezes:
+        return results.refuse(results.NOT_FOUND, f"there is no freeze {results.quoted(command.id)}")
+    transaction.freezes.drop(command.id)
+    return results.ok(freeze=command.id)
+
+
+def _schedule_not_found(name: str) -> CommandResult:
+    return results.refuse(
+        results.NOT_FOUND,
+        f"there is no schedule {results.quoted(name)}",
+        hint=InspectWith("raftchaos schedule list", "all"),
+    )

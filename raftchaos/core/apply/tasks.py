@@ -1,0 +1,447 @@
+"""Handlers for the life cycle of a task, from its submission until it moves to the history.
+
+A task that ends early is first *wound down*: its planned runs are skipped, its live runs are reverted, and its final
+status is remembered. It *finishes* once all runs have ended.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply.transaction import Transaction
+from raftchaos.core.evaluation.verdict import conclude, first_failure
+from raftchaos.core.explore.sequential import findings_of, record_evaluated_set
+from raftchaos.core.explore.verdict import conclude_search
+from raftchaos.core.fsm import commands, results, run_reasons, task_summary
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
+from raftchaos.core.planning import admission
+from raftchaos.hints import InspectWith
+from raftchaos.model.events import EventType
+from raftchaos.model.judged import Evaluation, StoredProbeSummary
+from raftchaos.model.probe_counts import CountsUnderFaults
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.reasons.execution import CancelRequested, EndHookFailed
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.resolved import HookAt, ResolvedOrchestration
+from raftchaos.model.runs import RunStatus, Survival
+from raftchaos.model.schedules import Schedule
+from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.tasks import HookCall, Task
+
+WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
+"""The final statuses that the planner may give a task that it winds down."""
+_EMPTY_EVALUATION = Evaluation()
+_FINISHABLE_STATUSES = (TaskStatus.RUNNING, TaskStatus.REVERTING, TaskStatus.RECOVERING)
+
+
+def submit_task(
+    transaction: Transaction, command: commands.SubmitTask, schedule: Schedule | None = None
+) -> CommandResult:
+    """Accept an experiment as a task, or return the task that already has this ID.
+
+    Args:
+        schedule: The schedule that starts the task, if any. Its owner counts as the submitter.
+    """
+    problem = admission.task_id_problem(command.id)
+    if problem:
+        return results.refuse(results.USAGE, problem)
+    orchestration = command.orchestration
+    existing = existing_task_result(transaction, command.id, orchestration)
+    if existing is not None:
+        return existing
+    admitted = admission.admit(transaction.base, command.id, orchestration, transaction.context.wall_ms)
+    task = admitted.accepted
+    if task is None:
+        refusal = dict(admitted.refusals[0])
+        other_errors = [str(other["error"]) for other in admitted.refusals[1:]]
+        if other_errors:
+            refusal["error"] = results.clip(
+                "; ".join([str(refusal["error"]), *other_errors]), limits.MAX_RESULT_TEXT_LENGTH
+            )
+        return refusal
+    caller = transaction.context.caller
+    if schedule:
+        task = replace(task, submitted_by=schedule.saved_by, token=schedule.token)
+    elif caller:
+        task = replace(task, submitted_by=caller.name, token=caller.token)
+    _, leader, _ = transaction.leadership
+    task = replace(task, led_by=leader)
+    if orchestration.require_approval and task.targets:
+        task = replace(task, status=TaskStatus.AWAITING_APPROVAL)
+    transaction.tasks.put(task.id, task)
+    data = {
+        "name": orchestration.name,
+        "mode": str(orchestration.mode),
+        "targets": len(task.targets),
+        "steps": len(orchestration.steps),
+    }
+    transaction.emit(EventType.TASK_SUBMITTED, data, task=task.id)
+    status = task.status
+    if not task.targets:
+        # With `onNoTargets: skip`, there is nothing to wait for.
+        status = finish(transaction, task, command.kind)
+    return results.ok(task=task.id, status=str(status), targets=len(task.targets), maxNodes=task.max_nodes)
+
+
+def approve_task(transaction: Transaction, command: commands.ApproveTask) -> CommandResult:
+    """Approve a task. Neither its submitter nor the user on whose behalf it was submitted may do so."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if task.approved_by:
+        return results.ok(task=task.id, status=str(task.status), existing=True)
+    if task.status is not TaskStatus.AWAITING_APPROVAL:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and is not waiting for approval")
+    approver = transaction.context.caller.name if transaction.context.caller else ""
+    impersonation = task.orchestration.mandate
+    if approver in ("", task.submitted_by, impersonation and impersonation.user):
+        return results.refuse(
+            results.REFUSED,
+            f"the task {task.id} was submitted by {results.quoted(task.submitted_by)}, and needs another person",
+            hint="another person must approve it with their own token (`raftchaos token create`)",
+        )
+    if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
+        return freeze_refusal
+    now_ms = transaction.context.wall_ms
+    # The time spent waiting for approval does not count toward the deadline.
+    deadline_ms = now_ms + int(task.orchestration.deadline_seconds * 1000)
+    approved = replace(task, approved_by=approver, approved_ms=now_ms, deadline_ms=deadline_ms)
+    transaction.transition_task(approved, command.kind, TaskStatus.PENDING)
+    return results.ok(task=task.id, status=str(TaskStatus.PENDING))
+
+
+def cancel_task(transaction: Transaction, command: commands.CancelTask) -> CommandResult:
+    """Revert a task's faults and end it as cancelled. A finished task is left unchanged."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return existing_task_result(transaction, command.id) or results.task_not_found(command.id)
+    if task.status is TaskStatus.REVERTING:
+        if task.final is TaskStatus.ABORTED:  # Canceling an aborted task skips the wait for recovery.
+            transaction.tasks.put(
+                task.id, replace(task, recovering_ms=task.recovering_ms or transaction.context.wall_ms)
+            )
+    else:
+        explanation = Explanation.of(None, CancelRequested(results.clip(command.reason, limits.MAX_REASON_LENGTH)))
+        wind_down(transaction, task, command.kind, TaskStatus.CANCELLED, explanation, run_reasons.CANCELLED)
+    return results.ok(task=task.id, status=str(TaskStatus.REVERTING))
+
+
+def pause_task(transaction: Transaction, command: commands.PauseTask) -> CommandResult:
+    """Revert a task's faults and plan nothing until it is resumed. Its deadline does not move."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if task.status is TaskStatus.PAUSED:
+        return results.ok(task=task.id, status=str(task.status), existing=True)
+    if task.status is TaskStatus.AWAITING_APPROVAL:
+        return results.refuse(results.REFUSED, f"the task {task.id} has not begun: it waits for approval")
+    if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING) or task.hooks_at is HookAt.END:
+        return _already_ending(task)
+    runs = transaction.runs_of(task.id)
+    interrupted_runs = sum(1 for run in runs if run.reason == run_reasons.PAUSED or not run.ended)
+    if interrupted_runs > max(limits.MAX_PAUSED_RUNS, len(task.targets)):
+        return results.refuse(
+            results.REFUSED, f"the task {task.id} was paused too often: {interrupted_runs} of its runs were interrupted"
+        )
+    extra_bytes = admission.extra_bytes_for_pause(task, (run for run in runs if not run.ended))
+    if extra_bytes > admission.free_bytes(transaction.base):
+        return results.refuse(
+            results.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of new attempts"
+        )
+    transaction.transition_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + extra_bytes)
+    stop_runs(transaction, task.id, command.kind, run_reasons.PAUSED)
+    return results.ok(task=task.id, status=str(TaskStatus.PAUSED))
+
+
+def resume_task(transaction: Transaction, command: commands.ResumeTask) -> CommandResult:
+    """Resume a paused task. The planner gives its runs new attempts for their remaining time."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if task.status in (TaskStatus.PENDING, TaskStatus.RUNNING):
+        return results.ok(task=task.id, status=str(task.status), existing=True)
+    if task.status is TaskStatus.AWAITING_APPROVAL:
+        return results.refuse(results.REFUSED, f"the task {task.id} waits for approval: `raftchaos task approve`")
+    if task.status is not TaskStatus.PAUSED:
+        return _already_ending(task)
+    status = TaskStatus.RUNNING if task.started_ms else TaskStatus.PENDING
+    transaction.transition_task(task, command.kind, status, resting_ms=transaction.context.wall_ms)
+    return results.ok(task=task.id, status=str(status))
+
+
+def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> CommandResult:
+    """Point a task's next runs at the current pods."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    steps = task.orchestration.steps
+    if task.status is not TaskStatus.RUNNING or len(command.pods) != len(steps) or not all(command.pods):
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or has other steps")
+    progress = Progress(task, transaction.runs_of(task.id))
+    progress = progress if first_failure(progress) else progress.for_next_runs
+    steps = tuple(
+        replace(step, pods=progress.pods_after_replacement(index, command.pods[index]))
+        for index, step in enumerate(steps)
+    )
+    updated = replace(
+        task,
+        orchestration=replace(task.orchestration, steps=steps),
+        targets=tuple(sorted({*task.targets, *(node for step in steps for node in step.nodes)})),
+        pods_ms=command.ended_ms,
+        iteration=progress.iteration,
+    )
+    # The existing runs stay, and each node may still get its full number of attempts.
+    existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
+    extra_bytes = max(admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved, 0)
+    if extra_bytes > admission.free_bytes(transaction.base):
+        return results.refuse(results.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of new runs")
+    transaction.tasks.put(task.id, replace(updated, reserved=task.reserved + extra_bytes))
+    return results.ok(task=task.id)
+
+
+def _already_ending(task: Task) -> CommandResult:
+    awaited = "its last hooks" if task.hooks_at is HookAt.END else "its service to recover"
+    message = f"the faults of the task {task.id} are reverted: it only waits for {awaited}"
+    if task.final is not None:
+        message = f"the task {task.id} is ending as {task.final}"
+    return results.refuse(results.REFUSED, message, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))
+
+
+def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> CommandResult:
+    """Wind down a task at the planner's request."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if task.status is TaskStatus.REVERTING:
+        return results.ok(task=task.id, existing=True)
+    if command.final not in WIND_DOWN_STATUSES:
+        return results.refuse(results.USAGE, f"{results.quoted(command.final)} is not a final status of a task")
+    run_reason = run_reasons.for_category(command.explanation.category)
+    wind_down(transaction, task, command.kind, TaskStatus(command.final), command.explanation, run_reason)
+    return results.ok(task=task.id)
+
+
+def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep) -> CommandResult:
+    """Record how the service fared under a step.
+
+    If a stage of a bisection or exploration broke the service, its active runs are reverted and the task continues.
+    """
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    steps = task.orchestration.steps
+    if task.status is not TaskStatus.RUNNING or command.step >= len(steps):
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or has no such step")
+    ends_stage = command.survival is Survival.BROKE and steps[command.step].stage is not None
+    runs = transaction.runs_of(task.id)
+    if steps[command.step].fault_set:
+        runs = [run for run in runs if run.id.step == command.step and run.survival is None]
+        task, command = record_evaluated_set(task, runs, command)
+        # Users are affected, so the faults stop even if they may not be the cause.
+        ends_stage = ends_stage or (command.rest and any(run.live for run in runs))
+    for run in runs:
+        if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
+            is_complete = run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == run_reasons.REPLACED
+            reason = run_reasons.STAGE_BROKE_SERVICE if ends_stage and is_complete else run.reason
+            transaction.runs.put(run.id, replace(run, survival=command.survival, reason=reason))
+    evaluation = replace(
+        task.judged,
+        unknown=task.judged.unknown or command.doubt,
+        probes=_add_probe_counts(task, command.under),
+        broke_in=task.judged.broke_in or command.broke_in,
+    )
+    resting_ms = task.resting_ms
+    if command.rest:
+        # The time to recover counts from the end of the faults, not from this evaluation.
+        now_ms = transaction.context.wall_ms
+        faults_ended_ms = max((run.ended_ms or now_ms for run in runs if run.active_ms), default=now_ms)
+        resting_ms = max(resting_ms, faults_ended_ms)
+    transaction.tasks.put(task.id, replace(task, judged=abridge_evaluation(evaluation), resting_ms=resting_ms))
+    if ends_stage:
+        stop_runs(transaction, task.id, command.kind, run_reasons.STAGE_BROKE_SERVICE)
+    return results.ok(task=task.id)
+
+
+def _add_probe_counts(task: Task, step_counts: tuple[CountsUnderFaults, ...]) -> tuple[StoredProbeSummary, ...]:
+    """Return the task's probe counts under faults, with those of one more step added."""
+    probes = task.judged.probes or tuple(StoredProbeSummary(probe.name) for probe in task.orchestration.steady_state)
+    if len(step_counts) != len(probes):
+        return probes
+    return tuple(
+        replace(probe, under=probe.under.plus(counts)) for probe, counts in zip(probes, step_counts, strict=True)
+    )
+
+
+def call_hooks(transaction: Transaction, command: commands.CallHooks) -> CommandResult:
+    """Mark a task's hooks as due, so that a node calls them."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if task.status is TaskStatus.PAUSED:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
+    if task.hooks_at is not command.at:
+        updated = replace(
+            task, hooks_at=command.at, hooks_ms=transaction.context.wall_ms, judged=abridge_evaluation(command.judged)
+        )
+        transaction.tasks.put(task.id, updated)
+    return results.ok(task=task.id)
+
+
+def hook_called(transaction: Transaction, command: commands.HookCalled) -> CommandResult:
+    """Record the result of a hook. Only the first report counts."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    hooks = task.orchestration.hooks
+    if command.at is not task.hooks_at or command.hook >= len(hooks) or command.at not in hooks[command.hook].at:
+        return results.refuse(results.REFUSED, f"the task {task.id} has no such hook that is due")
+    if any((earlier_call.hook, earlier_call.at) == (command.hook, command.at) for earlier_call in task.called):
+        return results.ok(task=task.id, existing=True)
+    call = HookCall(command.hook, command.at, command.failure)
+    transaction.tasks.put(task.id, replace(task, called=(*task.called, call)))
+    data = {"hook": hooks[command.hook].asks.name, "at": str(command.at), "reason": ""}
+    if command.failure is not None:
+        data |= {"reason": describe_failure(command.failure), "code": command.failure.code}
+    transaction.emit(EventType.HOOK_CALLED, data, task=task.id)
+    return results.ok(task=task.id)
+
+
+def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) -> CommandResult:
+    """Let a task whose faults are reverted wait until the service recovers or the time for that runs out."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    progress = Progress(task, transaction.runs_of(task.id))
+    if task.status not in (TaskStatus.RUNNING, TaskStatus.REVERTING) or not progress.all_ended:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and has not ended")
+    if transaction.halts:
+        return results.refuse(results.HALTED, f"the cluster is halted: the task {task.id} ends without being watched")
+    # Skipped steps do not extend the time to recover.
+    end_times_ms = (run.ended_ms for run in progress.runs if run.active_ms)
+    faults_ended_ms = max(end_times_ms, default=progress.last_ended_ms) or transaction.context.wall_ms
+    transaction.transition_task(
+        task,
+        command.kind,
+        TaskStatus.RECOVERING,
+        recovering_ms=faults_ended_ms,
+        judged=abridge_evaluation(command.judged),
+    )
+    return results.ok(task=task.id)
+
+
+def finish_task(transaction: Transaction, command: commands.FinishTask) -> CommandResult:
+    """Give a task whose runs have all ended its final status and verdict, and move it to the history."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    progress = Progress(task, transaction.runs_of(task.id))
+    if task.status not in _FINISHABLE_STATUSES or not progress.all_ended:
+        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and has not ended")
+    status = finish(transaction, task, command.kind, abridge_evaluation(command.judged))
+    return results.ok(task=task.id, status=str(status))
+
+
+def wind_down(
+    transaction: Transaction, task: Task, cause: str, final: TaskStatus, explanation: Explanation, run_reason: str
+) -> None:
+    """Stop a task's runs, and record the status that it gets once they have ended.
+
+    A final status that is already set is kept, so canceling an aborted task only ends the wait for recovery.
+    """
+    if task.final is not None:
+        final = task.final
+        explanation = task.explanation
+    transaction.transition_task(
+        task, cause, TaskStatus.REVERTING, final=final, explanation=abridge_explanation(explanation)
+    )
+    stop_runs(transaction, task.id, cause, run_reason)
+
+
+def stop_runs(transaction: Transaction, task: str, cause: str, reason: str) -> None:
+    """Skip a task's planned runs, and begin to revert its live ones."""
+    for run in transaction.runs_of(task):
+        if run.status is RunStatus.PLANNED:
+            transaction.transition_run(run, cause, RunStatus.SKIPPED, reason=reason)
+        elif run.status in (RunStatus.GRANTED, RunStatus.ACTIVE):
+            transaction.transition_run(run, cause, RunStatus.REVERTING, reason=reason)
+
+
+def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
+    """Move a task whose runs have all ended to the history, and return its final status."""
+    progress = Progress(task, transaction.runs_of(task.id))
+    # A cancellation or halt may arrive before the leader has recorded the last findings.
+    if task.orchestration.is_sequential_exploration:
+        task = replace(task, searched=replace(task.searched, findings=findings_of(progress)))
+        progress = Progress(task, progress.runs)
+    conclusion = (
+        conclude(progress, evaluation) if task.orchestration.explore is None else conclude_search(progress, evaluation)
+    )
+    hook_failures = [
+        EndHookFailed(task.orchestration.hooks[call.hook].asks.name, call.failure)
+        for call in task.called
+        if call.failure is not None and call.at is HookAt.END
+    ]
+    conclusion = conclusion._replace(explanation=abridge_explanation(conclusion.explanation.extended(*hook_failures)))
+    transaction.transition_task(task, cause, conclusion.status, explanation=conclusion.explanation)
+    # The event that the transition emitted lacks the verdict.
+    status_event = transaction.events.pop()
+    transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(conclusion.verdict)}))
+    transaction.finished.put(
+        task.id, task_summary.summarize(progress, conclusion, evaluation, transaction.context.wall_ms)
+    )
+    transaction.tasks.drop(task.id)
+    for run in progress.runs:
+        transaction.runs.drop(run.id)
+    outcome = str(conclusion.verdict) if conclusion.status is TaskStatus.COMPLETED else str(conclusion.status)
+    key = f"{outcome}/{task.orchestration.mode}"
+    transaction.completed.put(key, transaction.completed.get(key, 0) + 1)
+    _trim_history(transaction)
+    return conclusion.status
+
+
+def _trim_history(transaction: Transaction) -> None:
+    while len(transaction.finished) > limits.MAX_FINISHED_TASKS:
+        oldest = next(iter(transaction.finished))
+        transaction.finished.drop(oldest)
+        transaction.forgotten.put(task_summary.hash_task_id(oldest), None)
+    while len(transaction.forgotten) > limits.MAX_RETIRED_TASK_IDS:
+        transaction.forgotten.drop(next(iter(transaction.forgotten)))
+
+
+def existing_task_result(
+    state: Transaction | ClusterState, task_id: str, orchestration: ResolvedOrchestration | None = None
+) -> CommandResult | None:
+    """Return the result for an ID that already belongs to a task, or None if the ID is unknown.
+
+    If `orchestration` is given and differs from the task's, the result is a conflict.
+    """
+    task = state.tasks.get(task_id)
+    if task is not None:
+        if orchestration is not None and task.orchestration.digest != orchestration.digest:
+            return _id_conflict(task_id, task.orchestration.name)
+        return results.ok(task=task.id, status=str(task.status), existing=True)
+    encoded = state.finished.get(task_id)
+    if encoded is not None:
+        summary = task_summary.decode_summary(encoded)
+        if orchestration is not None and summary.fingerprint != task_summary.fingerprint(orchestration):
+            return _id_conflict(task_id, summary.name)
+        return results.ok(task=task_id, status=str(summary.status), verdict=str(summary.verdict), existing=True)
+    if task_summary.hash_task_id(task_id) in state.forgotten:
+        return results.refuse(
+            results.CONFLICT,
+            f"the task {task_id} ended long ago and is no longer in the history",
+            hint="to run it again, submit it with another id",
+        )
+    return None
+
+
+def _id_conflict(task_id: str, name: str) -> CommandResult:
+    return results.refuse(
+        results.CONFLICT,
+        f"the id {task_id} already belongs to another orchestration, {results.quoted(name)}",
+        hint="submit it with another id",
+    )

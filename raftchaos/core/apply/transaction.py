@@ -1,0 +1,194 @@
+"""A transaction on the replicated state, which collects the changes and events of one command.
+
+The previous state is never modified. Each of its dicts is copied when the command first changes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.apply import transitions
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.notices import Notice
+from raftchaos.core.fsm.results import clip
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.model.events import Event, EventType
+from raftchaos.model.nodes import Node
+from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.model.runs import Run, RunId, RunStatus
+from raftchaos.model.schedules import Freeze, Schedule
+from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.tasks import Task
+from raftchaos.records.record import to_plain
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class EntryContext(Struct, frozen=True):
+    """The metadata of the log entry that carries a command."""
+
+    index: int
+    wall_ms: int
+    """The time at which the leader appended the entry."""
+    term: int
+    """The term of that leader."""
+    caller: Caller | None = None
+    """The caller that sent the command, or None if a peer issued it on its own."""
+
+
+class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
+    """A view of a published dict, which is copied on the first change."""
+
+    __slots__ = ("_is_copied", "_items")
+
+    def __init__(self, items: dict[K, V]) -> None:
+        self._items = items
+        self._is_copied = False
+
+    def __getitem__(self, key: K) -> V:
+        return self._items[key]
+
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._items)
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def put(self, key: K, value: V) -> None:
+        """Set an item. A new key is added at the end."""
+        self._writable()[key] = value
+
+    def drop(self, key: K) -> None:
+        """Remove an item, if it exists."""
+        if key in self._items:
+            del self._writable()[key]
+
+    def to_dict(self) -> dict[K, V]:
+        """Return the dict to publish, which is the original if nothing was changed."""
+        return self._items
+
+    def _writable(self) -> dict[K, V]:
+        if not self._is_copied:
+            self._items = dict(self._items)
+            self._is_copied = True
+        return self._items
+
+
+class Transaction:
+    """The changes of one command. `base` is the state before it, and `commit` returns the state after it."""
+
+    nodes: CopyOnWriteDict[str, Node]
+    tasks: CopyOnWriteDict[str, Task]
+    runs: CopyOnWriteDict[RunId, Run]
+    finished: CopyOnWriteDict[str, bytes]
+    forgotten: CopyOnWriteDict[bytes, None]
+    unreverted: CopyOnWriteDict[RunId, Run]
+    halts: CopyOnWriteDict[str, HaltRecord]
+    lifted: CopyOnWriteDict[str, None]
+    completed: CopyOnWriteDict[str, int]
+    notices: CopyOnWriteDict[str, Notice]
+    schedules: CopyOnWriteDict[str, Schedule]
+    freezes: CopyOnWriteDict[str, Freeze]
+
+    def __init__(self, base: ClusterState, context: EntryContext) -> None:
+        self.base = base
+        self.context = context
+        self.access = base.access
+        self.notices_dropped = base.notices_dropped
+        self.leadership = (base.term, base.leader, base.leader_ms)
+        self.events: list[Event] = []
+        self._tables: dict[str, CopyOnWriteDict[Any, Any]] = {}
+
+    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any attribute name.
+
+        def __getattr__(self, name):
+            """Create a table on first use, since most commands need only one or two."""
+            if name not in TABLE_NAMES:
+                raise AttributeError(name)
+            table = self._tables[name] = CopyOnWriteDict(getattr(self.base, name))
+            setattr(self, name, table)
+            return table
+
+    def emit(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
+        """Record an event of this command, together with its caller."""
+        number = len(self.events)
+        if self.context.caller is not None:
+            data = {**data, "by": to_plain(self.context.caller)}
+        self.events.append(Event(self.context.index, number, kind, self.context.wall_ms, task, run, node, data))
+
+    def runs_of(self, task: str) -> list[Run]:
+        """Return the current runs of a task, sorted by ID."""
+        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]
+
+    def plan_run(self, run: Run) -> None:
+        """Add a new run."""
+        transitions.check_run(None, transitions.PLAN, run.status)
+        self.runs.put(run.id, run)
+        self._emit_run_status(run, "")
+
+    def transition_run(self, run: Run, cause: str, status: RunStatus, **changes: Any) -> Run:
+        """Change a run's status and other fields, and emit the event.
+
+        Raises:
+            IllegalTransitionError: If the transition table does not allow the change.
+        """
+        transitions.check_run(run.status, cause, status)
+        if "reason" in changes:
+            changes["reason"] = clip(changes["reason"], limits.MAX_RUN_REASON_BYTES)
+        updated = replace(run, status=status, **changes)
+        if updated.ended:
+            # Targets matter only while faults may be active, and dropping them keeps an ended run small.
+            targets = updated.targets if status is RunStatus.REVERT_FAILED else ()
+            updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
+        self.runs.put(run.id, updated)
+        if status is RunStatus.REVERT_FAILED:
+            self.unreverted.put(run.id, updated)
+        self._emit_run_status(updated, str(run.status))
+        return updated
+
+    def transition_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
+        """Change a task's status and other fields, and emit the event.
+
+        Raises:
+            IllegalTransitionError: If the transition table does not allow the change.
+        """
+        transitions.check_task(task.status, cause, status)
+        updated = replace(task, status=status, **changes)
+        self.tasks.put(task.id, updated)
+        reason = clip(describe_explanation(updated.explanation), limits.MAX_REASON_LENGTH)
+        data = {"from": str(task.status), "to": str(status), "reason": reason}
+        self.emit(EventType.TASK_STATUS, data, task=task.id)
+        return updated
+
+    def commit(self) -> ClusterState:
+        """Return the state after the command."""
+        term, leader, leader_ms = self.leadership
+        return replace(
+            self.base,
+            **{name: table.to_dict() for name, table in self._tables.items()},
+            term=term,
+            leader=leader,
+            leader_ms=leader_ms,
+            access=self.access,
+            notices_dropped=self.notices_dropped,
+        )
+
+    def _emit_run_status(self, run: Run, previous_status: str) -> None:
+        data: dict[str, Any] = {
+            "from": previous_status,
+            "to": str(run.status),
+            "step": run.id.step,
+            "reason": run.reason,
+        }
+        if run.effects:
+            data["effects"] = [dict(effect) for effect in run.effects]
+        self.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+
+
+TABLE_NAMES: Final = frozenset(name for name, kind in Transaction.__annotations__.items() if kind.startswith("Table["))

@@ -1,0 +1,237 @@
+"""Evaluate the assertions of a task. The leader does so at the end of the task, from the samples of the nodes.
+
+The samples depend on the kind of assertion. For one about a proxy, they count the requests and connections that clients
+started in each second (see `raftchaos.core.evaluation.retry_analysis`). For one about anomalies, they give the time up to which
+the node's analyst has searched, and the number of anomalies since the first fault that no fault explains. An assertion
+without enough data remains undecided.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from raftchaos.core.evaluation.retry_analysis import AssertionFinding, FaultPeriod, RequestRateSeries
+from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.evaluation.slo import SloStatus
+from raftchaos.core.evaluation.write_audit import WriteAuditEvaluator
+from raftchaos.model.judged import StoredAssertionResult, StoredProbeSummary
+from raftchaos.model.reasons.assertions import (
+    AlarmBeforeFaults,
+    AnomaliesNotReported,
+    DetectorCouldNotRun,
+    FaultDetected,
+    FaultNotDetected,
+    FaultsTooShortToDetect,
+    GoodAnswerShare,
+    NoAnswersDuringFaults,
+    ProbeHealthyAtOnce,
+    ProbeRecovered,
+    ProbeStillFailing,
+    RecoveryTimeUnknown,
+    UnexplainedAnomalies,
+)
+from raftchaos.model.resolved import AssertionKind, ResolvedAssertion, ResolvedOrchestration
+
+_MAX_TRANSITIONS: Final = 10_000
+"""The number of state changes that are kept for one probe on one node. Later changes are ignored."""
+_ANALYST_TIMEOUT_MS: Final = 80_000
+"""The longest wait for the analysts to examine the last minute under faults."""
+
+_GOOD = "good"
+_BAD = "bad"
+_UNKNOWN = "unknown"
+
+
+class AssertionEvaluator:
+    """Collects the samples for the assertions of one task, and evaluates them."""
+
+    def __init__(self, orchestration: ResolvedOrchestration) -> None:
+        self._assertions = orchestration.assertions
+        probe_indexes = {probe.name: index for index, probe in enumerate(orchestration.steady_state)}
+        self._transitions = {
+            probe_indexes[assertion.of]: _ProbeTransitions()
+            for assertion in self._assertions
+            if assertion.claim is AssertionKind.DETECTS
+        }
+        self._probe_indexes = probe_indexes
+        self._request_rates = {
+            index: RequestRateSeries(assertion.of)
+            for index, assertion in enumerate(self._assertions)
+            if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+        }
+        self._write_audits = {
+            index: WriteAuditEvaluator(orchestration, assertion.of)
+            for index, assertion in enumerate(self._assertions)
+            if assertion.claim is AssertionKind.LEDGER
+        }
+        self._analyst_samples: dict[str, ProbeSample] = {}  # The latest sample of each node.
+        self._waiting_since_ms = 0  # The start of the wait for the baseline.
+
+    def on_sample(self, node: str, task_sample: TaskSample) -> None:
+        """Record a sample that a node took for this task."""
+        match task_sample.source:
+            case ProbeSource(index) if index in self._transitions:
+                self._transitions[index].on_sample(node, task_sample.sample)
+            case AssertionSource(index) if index in self._request_rates:
+                self._request_rates[index].on_sample(task_sample.sample)
+            case AssertionSource(index) if index in self._write_audits and task_sample.sample.write_audit is not None:
+                self._write_audits[index].on_status(node, task_sample.sample.at_ms, task_sample.sample.write_audit)
+            case AssertionSource(index) if index < len(self._assertions):
+                self._analyst_samples[node] = task_sample.sample
+
+    def on_pause(self, now_ms: int) -> None:
+        """Restart the wait for the baseline, because no requests are expected while the task is paused."""
+        self._waiting_since_ms = now_ms
+
+    def baseline_statuses(self, now_ms: int) -> list[SloStatus]:
+        """Return whether each observed proxy and each write audit is ready for the first fault."""
+        self._waiting_since_ms = self._waiting_since_ms or now_ms
+        statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
+        for audit in self._write_audits.values():
+            reason, timed_out = audit.not_ready_reason(now_ms)
+            if reason:
+                statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
+        return statuses
+
+    def awaits_samples(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
+        """Return whether any of the nodes has yet to report on the time up to `off_ms`, when the faults ended."""
+        if any(audit.awaits_comparison(now_ms, off_ms, nodes) for audit in self._write_audits.values()):
+            return True
+        if now_ms - off_ms > _ANALYST_TIMEOUT_MS or not any(
+            assertion.claim is AssertionKind.ANOMALIES for assertion in self._assertions
+        ):
+            return False
+        return bool(self._lagging_nodes(off_ms, nodes))
+
+    def evaluate(
+        self,
+        period: FaultPeriod,
+        nodes: Collection[str],
+        probe_summaries: Collection[StoredProbeSummary],
+        recovery_statuses: Mapping[str, SloStatus],
+    ) -> tuple[StoredAssertionResult, ...]:
+        """Return the result of each assertion, in the order of the document.
+
+        Args:
+            period: The time in which the faults were active.
+            nodes: The nodes that have not failed.
+            probe_summaries: The results of the probes over the whole task.
+            recovery_statuses: The current status of each probe by name. Empty until the faults are reverted.
+        """
+        results = []
+        for index, assertion in enumerate(self._assertions):
+            match assertion.claim:
+                case AssertionKind.HOLDS:
+                    outcome = _evaluate_holds(
+                        assertion, next(summary for summary in probe_summaries if summary.name == assertion.of)
+                    )
+                case AssertionKind.DETECTS:
+                    outcome = self._transitions[self._probe_indexes[assertion.of]].evaluate_detects(assertion, period)
+                case AssertionKind.RECOVERS:
+                    outcome = _evaluate_recovers(assertion, period, recovery_statuses.get(assertion.of))
+                case AssertionKind.AMPLIFICATION:
+                    outcome = self._request_rates[index].evaluate_amplification(period, assertion.bound)
+                case AssertionKind.BREAKER:
+                    outcome = self._request_rates[index].evaluate_breaker(period, assertion.bound)
+                case AssertionKind.LEDGER:
+                    outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
+                case AssertionKind.ANOMALIES:
+                    outcome = self._evaluate_anomalies(assertion, period, nodes)
+            results.append(StoredAssertionResult(assertion.name, str(assertion.claim), outcome.reason, outcome.held))
+        return tuple(results)
+
+    def _lagging_nodes(self, off_ms: int, nodes: Collection[str]) -> list[str]:
+        """Return the nodes whose analysts have not yet examined the time up to `off_ms`."""
+        return [
+            node for node in nodes if node not in self._analyst_samples or self._analyst_samples[node].at_ms < off_ms
+        ]
+
+    def _evaluate_anomalies(
+        self, assertion: ResolvedAssertion, period: FaultPeriod, nodes: Collection[str]
+    ) -> AssertionFinding:
+        count = sum(sample.counts[0][1] for sample in self._analyst_samples.values())
+        examples = ((sample.failure, node) for node, sample in self._analyst_samples.items() if sample.failure)
+        example, example_node = next(examples, (None, ""))
+        anomalies = UnexplainedAnomalies(count, assertion.bound, example, example_node)
+        if count > assertion.bound:
+            return AssertionFinding(anomalies, False)
+        if lagging_nodes := self._lagging_nodes(period.end_ms, nodes):
+            return AssertionFinding(AnomaliesNotReported(min(lagging_nodes)))
+        return AssertionFinding(anomalies, True)
+
+
+def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -> AssertionFinding:
+    """Evaluate whether a large enough share of a probe's requests was good under the faults."""
+    total = summary.under.asked
+    if not total:
+        return AssertionFinding(NoAnswersDuringFaults(assertion.of))
+    good = total - summary.under.bad
+    return AssertionFinding(
+        GoodAnswerShare(assertion.of, total, good / total, assertion.bound), good >= assertion.bound * total
+    )
+
+
+def _evaluate_recovers(assertion: ResolvedAssertion, period: FaultPeriod, status: SloStatus | None) -> AssertionFinding:
+    """Evaluate whether a probe was healthy again soon enough after the faults."""
+    if status is None or not (status.holds or status.is_measurable):
+        return AssertionFinding(RecoveryTimeUnknown(assertion.of))
+    if not status.holds:
+        return AssertionFinding(ProbeStillFailing(assertion.of, assertion.bound), False)
+    if not status.last_unhealthy_ms:
+        return AssertionFinding(ProbeHealthyAtOnce(assertion.of, assertion.bound), True)
+    seconds = max(0, status.healthy_since_ms - period.end_ms) / 1000
+    return AssertionFinding(ProbeRecovered(assertion.of, seconds, assertion.bound), seconds <= assertion.bound)
+
+
+class _ProbeTransitions:
+    """The times at which a probe changed between good, bad and unknown on each node."""
+
+    def __init__(self) -> None:
+        self._by_node: dict[str, list[tuple[int, str]]] = {}
+
+    def on_sample(self, node: str, sample: ProbeSample) -> None:
+        total, bad = sample.counts[0]
+        if bad:
+            state = _BAD
+        elif total:
+            state = _GOOD
+        else:
+            state = _UNKNOWN
+        transitions = self._by_node.setdefault(node, [])
+        if (not transitions or transitions[-1][1] != state) and len(transitions) < _MAX_TRANSITIONS:
+            transitions.append((sample.at_ms, state))
+
+    def evaluate_detects(self, assertion: ResolvedAssertion, period: FaultPeriod) -> AssertionFinding:
+        """Evaluate whether the probe, acting as an alarm, failed soon enough after the first fault began."""
+        if _BAD in self._states_at(period.start_ms):
+            return AssertionFinding(AlarmBeforeFaults(assertion.of))
+        first_alarm_ms = min(
+            (
+                at_ms
+                for transitions in self._by_node.values()
+                for at_ms, state in transitions
+                if state == _BAD and at_ms > period.start_ms
+            ),
+            default=None,
+        )
+        if first_alarm_ms is not None:
+            delay_seconds = (first_alarm_ms - period.start_ms) / 1000
+            return AssertionFinding(
+                FaultDetected(assertion.of, delay_seconds, assertion.bound), delay_seconds <= assertion.bound
+            )
+        if _GOOD not in self._states_at(period.start_ms + int(assertion.bound * 1000)):
+            return AssertionFinding(DetectorCouldNotRun(assertion.of))
+        if period.duration_seconds < assertion.bound:
+            return AssertionFinding(FaultsTooShortToDetect(assertion.of, period.duration_seconds))
+        return AssertionFinding(FaultNotDetected(assertion.of, assertion.bound), False)
+
+    def _states_at(self, at_ms: int) -> set[str]:
+        """Return the states that the probe had on the nodes at a given time."""
+        states = set()
+        for transitions in self._by_node.values():
+            if count := bisect_right(transitions, at_ms, key=lambda transition: transition[0]):
+                _, state = transitions[count - 1]
+                states.add(state)
+        return states

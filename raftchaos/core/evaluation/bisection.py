@@ -1,0 +1,124 @@
+"""Find the strength at which a fault breaks a service, by exponential search followed by bisection.
+
+The *stages* of a search are consecutive steps of the orchestration, in order of increasing strength. The weakest stage
+runs first. The stride then doubles until a stage breaks the service. Finally, the range between the strongest stage
+that the service survived and the weakest one that broke it is halved until they are adjacent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.model.reasons.execution import BreakingPoint
+from raftchaos.model.resolved import ResolvedStep
+from raftchaos.model.runs import Survival
+
+
+class Bracket(NamedTuple):
+    """The stages between which the breaking point is known to lie, as indexes within the search."""
+
+    survives: int
+    """The strongest stage that the service survived, or -1 if there is none."""
+    breaks: int
+    """The weakest stage that broke the service, or the number of stages if there is none."""
+    unclear: int = -1
+    """The first stage with an unclear result, or -1 if there is none. Such a stage ends the search."""
+
+
+def bracket_of(survivals: Sequence[Survival | None]) -> Bracket:
+    """Return the bracket that follows from the result of each stage, which is None if the stage has not run."""
+    breaks = survivals.index(Survival.BROKE) if Survival.BROKE in survivals else len(survivals)
+    survived = (index for index, survival in enumerate(survivals[:breaks]) if survival is Survival.SURVIVED)
+    unclear = survivals.index(Survival.UNCLEAR) if Survival.UNCLEAR in survivals else -1
+    return Bracket(max(survived, default=-1), breaks, unclear)
+
+
+def next_stage(survivals: Sequence[Survival | None]) -> int | None:
+    """Return the index of the stage to run next, or None if the search is finished."""
+    survives, breaks, unclear = bracket_of(survivals)
+    if unclear >= 0 or breaks - survives <= 1:
+        return None
+    if breaks < len(survivals):
+        return (survives + breaks) // 2
+    return min(2 * survives + 2, len(survivals) - 1) if survives >= 0 else 0
+
+
+def max_stages_run(stages: int) -> int:
+    """Return the largest number of stages that a search with this many stages can run."""
+
+    def stages_run(breaks: int) -> int:
+        survivals: list[Survival | None] = [None] * stages
+        while (index := next_stage(survivals)) is not None:
+            survivals[index] = Survival.SURVIVED if index < breaks else Survival.BROKE
+        return stages - survivals.count(None)
+
+    return max(stages_run(breaks) for breaks in range(stages + 1))
+
+
+def step_order(progress: Progress) -> Iterator[int]:
+    """Yield the indexes of a task's steps in the order in which they run.
+
+    The caller must not advance the iterator until the step that it last yielded has finished.
+    """
+    steps = progress.task.orchestration.steps
+    index = 0
+    while index < len(steps):
+        end = search_end(steps, index)
+        if steps[index].stage is None or progress.condition_held(index) is False:
+            yield index
+        else:
+            while (stage_index := next_stage(stage_results(progress, index, end))) is not None:
+                yield index + stage_index
+        index = end
+
+
+def search_end(steps: Sequence[ResolvedStep], first: int) -> int:
+    """Return the index after the last stage of the search at `first`, or `first + 1` for an ordinary step."""
+    stage = steps[first].stage
+    end = first + 1
+    while stage is not None and end < len(steps) and (other := steps[end].stage) is not None and other.of == stage.of:
+        end += 1
+    return end
+
+
+def stage_results(progress: Progress, first: int, end: int) -> list[Survival | None]:
+    """Return the result of each stage from `first` up to `end`, with None for stages that are not evaluated."""
+    return [_survival(progress, index) for index in range(first, end)]
+
+
+def is_surpassed(progress: Progress, step: int) -> bool:
+    """Return whether a step is a stage whose result is irrelevant, because the service survived a stronger stage."""
+    stronger_results = stage_results(progress, step + 1, search_end(progress.task.orchestration.steps, step))
+    return Survival.SURVIVED in stronger_results
+
+
+def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Bracket]]:
+    """Yield the result of each search of a task, as values of its parameter and as indexes of its stages."""
+    steps = progress.task.orchestration.steps
+    index = 0
+    while index < len(steps):
+        end = search_end(steps, index)
+        stage = steps[index].stage
+        if stage is not None and progress.condition_held(index) is not False:
+            bracket = bracket_of(stage_results(progress, index, end))
+            values = [step.stage.value for step in steps[index:end] if step.stage is not None]
+            yield _breaking_point(stage.of, stage.parameter, values, bracket), bracket
+        index = end
+
+
+def _breaking_point(step: str, parameter: str, values: Sequence[float], bracket: Bracket) -> BreakingPoint:
+    value_by_stage = dict(enumerate(values))
+    return BreakingPoint(
+        step,
+        parameter,
+        survives=value_by_stage.get(bracket.survives),
+        breaks=value_by_stage.get(bracket.breaks),
+        unclear=value_by_stage.get(bracket.unclear),
+    )
+
+
+def _survival(progress: Progress, step: int) -> Survival | None:
+    runs = [run for run in progress.runs if (run.id.iteration, run.id.step) == (progress.iteration, step)]
+    return next((run.survival for run in runs if run.survival is not None), None)

@@ -1,0 +1,182 @@
+"""Find confounders: events other than the intended fault that could explain a breach.
+
+A breach with a confounder proves nothing about the service. The confounders are a peer that restarted; a node that was
+lost, drained or removed, or that never started its run; a target that was overloaded, unless the experiment itself
+stressed it; pods that became unready because a fault hit the kubelet's probes; and the faults of other tasks.
+
+A response that was late because the probing machine was busy never gets here, because `raftchaos.probes.serving`
+already reports it as unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from raftchaos import limits
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.model.nodes import NodeIncident
+from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET
+from raftchaos.model.proxy_faults import ALL_PROXY_FAULTS, PROXY_FAULTS
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.steady_state import (
+    Confounder,
+    KubeletProbesHit,
+    NodeAbsent,
+    NodeUnhealthy,
+    OtherTasksActive,
+)
+from raftchaos.model.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER, Run, RunStatus
+from raftchaos.model.tasks import Task
+from raftchaos.model.weak_spots import Exploration
+from raftchaos.records.record import Count, unpack
+
+_DETECTION_DELAY_MS: Final = dict.fromkeys(
+    (run_reasons.RESTARTED, run_reasons.NODE_FAILED), int(limits.NODE_FAILURE_TIMEOUT * 1000)
+)
+"""For each kind of absence, how long a node may be gone before the cluster notices."""
+_ABSENCE_REASONS: Final = frozenset(
+    {
+        run_reasons.RESTARTED,
+        run_reasons.NODE_FAILED,
+        run_reasons.LEASE_EXPIRED,
+        run_reasons.NODE_DRAINED,
+        run_reasons.NODE_REMOVED,
+        run_reasons.NOT_REQUESTED,
+    }
+)
+"""The reasons of runs that mean that their node was absent."""
+_NOTICEABLE_UNREADY_MS: Final = 1000
+"""Pods that were unready for less than this count as always ready."""
+_AFTEREFFECT_MS: Final = 10_000
+"""The time for which a fault may still affect a service after it has ended."""
+
+
+def find_confounder(
+    state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
+) -> Confounder | None:
+    """Return the first confounder between `since_ms` and `until_ms`, or None if none is known.
+
+    `runs` are the runs of the fault window that is being evaluated.
+    """
+    confounders: list[Confounder] = [
+        *_interrupted_runs(runs, since_ms, until_ms),
+        *_node_problems(state, task, runs, since_ms, until_ms),
+        *filter(None, [find_kubelet_probes_hit(task, runs)]),
+        *_other_tasks(state, task, since_ms, until_ms),
+    ]
+    return confounders[0] if confounders else None
+
+
+def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit | None:
+    """Return the evidence that a proxy fault also hit the kubelet's probes and took pods out of service, or None.
+
+    A proxy cannot recognize and spare probes that use TLS. Callers then encounter missing pods instead of the intended
+    fault, so even a window without a breach proves nothing.
+    """
+    for run in runs:
+        step = task.orchestration.steps[run.id.step]
+        has_tls_probes = any(probe.tls for pod in step.pods_on(run.node) for probe in pod.probes)
+        hits_probes = (
+            has_tls_probes
+            and KUBELET_PROBES_SAFETY_NET not in step.disarm
+            and any(fault.type in PROXY_FAULTS for fault in step.faults)
+        )
+        if hits_probes and run.effects:
+            not_ready_ms = run.effects[0].get(NOT_READY_MS_COUNTER, 0)
+            restarts = run.effects[0].get(RESTARTS_COUNTER, 0)
+            if not_ready_ms >= _NOTICEABLE_UNREADY_MS or restarts:
+                return KubeletProbesHit(not_ready_ms, restarts)
+    return None
+
+
+def _node_event(event: str, node: str, at_ms: int, runs: Iterable[Run]) -> NodeAbsent | NodeUnhealthy:
+    """Return the absence or the problem of a node, timed from when the first of the runs became active."""
+    began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
+    after_ms = max(at_ms - began_ms, 0) if began_ms else None
+    if event in _ABSENCE_REASONS:
+        return NodeAbsent(node, event, after_ms)
+    return NodeUnhealthy(node, event, after_ms)
+
+
+def _interrupted_runs(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iterator[Confounder]:
+    """Yield a confounder for each run that was interrupted or skipped because its node was absent."""
+    for run in sorted(runs, key=lambda run: run.ended_ms):
+        if not since_ms <= run.ended_ms <= until_ms + _DETECTION_DELAY_MS.get(run.reason, 0):
+            continue
+        if run.status in (RunStatus.INTERRUPTED, RunStatus.SKIPPED) and run.reason in _ABSENCE_REASONS:
+            yield _node_event(run.reason, run.node, run.ended_ms, [run])
+
+
+def _node_problems(
+    state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
+) -> Iterator[Confounder]:
+    """Yield the problems of the task's target nodes, and the absences of any node whose proxies were in use."""
+    began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
+    for name, node in sorted(state.nodes.items()):
+        for trouble in node.troubles:
+            began_afterward = trouble.since_ms > until_ms + _DETECTION_DELAY_MS.get(trouble.what, 0)
+            ended_before = 0 < trouble.until_ms < since_ms
+            # The service was healthy despite any problem that began before the faults.
+            if began_afterward or ended_before or trouble.since_ms < began_ms:
+                continue
+            is_target = name in task.targets
+            if trouble.what in _ABSENCE_REASONS:
+                is_confounder = is_target or bool(trouble.called)
+            else:
+                is_confounder = is_target and not _may_have_stressed(task, runs, name, trouble)
+            if is_confounder:
+                yield _node_event(trouble.what, name, trouble.since_ms, runs)
+
+
+def _may_have_stressed(task: Task, runs: Iterable[Run], node: str, trouble: NodeIncident) -> bool:
+    """Return whether the task itself may have overloaded the node, with a fault that does not run in a proxy."""
+    return any(
+        run.node == node
+        and 0 < run.active_ms <= trouble.since_ms
+        and any(fault.type not in ALL_PROXY_FAULTS for fault in task.orchestration.steps[run.id.step].faults)
+        for run in runs
+    )
+
+
+def was_active_between(run: Run, since_ms: int, until_ms: int) -> bool:
+    """Return whether the faults of a run were active at any time in the given period."""
+    return 0 < run.active_ms <= until_ms and not 0 < run.ended_ms < since_ms
+
+
+class _FinishedTaskFields(Struct, rename="camel"):
+    """The fields of a finished task (see `raftchaos.core.fsm.task_summary`) that are needed to find overlaps."""
+
+    id: str
+    started_ms: Count
+    ended_ms: Count
+    recovering_ms: Count = 0
+    services: tuple[str, ...] = ()
+    exploration: Exploration | None = None
+
+
+def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
+    """Yield a confounder if faults of other tasks were active in the period or shortly before it."""
+    since_ms -= _AFTEREFFECT_MS
+    unreverted_tasks = {run.id.task for run in state.unreverted.values()}
+    task_ids = unreverted_tasks | {
+        run.id.task for run in state.runs.values() if was_active_between(run, since_ms, until_ms)
+    }
+    for data in reversed(state.finished.values()):
+        finished = unpack(data, _FinishedTaskFields)
+        if finished.ended_ms < since_ms:
+            break
+        # The dry run that precedes most explorations injects no faults.
+        if finished.exploration and finished.exploration.look_only:
+            continue
+        if (
+            finished.services
+            and finished.started_ms <= until_ms
+            and (finished.recovering_ms or finished.ended_ms) >= since_ms
+        ):
+            task_ids.add(finished.id)
+    if task_ids := task_ids - {task.id}:
+        yield OtherTasksActive(NameSample.of(sorted(task_ids)))

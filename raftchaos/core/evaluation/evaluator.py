@@ -1,0 +1,671 @@
+"""The leader's evaluation of the steady state of all tasks, based on the samples that the nodes send.
+
+A task has three phases: the baseline (`Phase.BEFORE`), the faults (`Phase.CHAOS`) and recovery (`Phase.AFTER`). The
+planner asks the evaluator three questions: whether the task may proceed (`assess_health`), how the service fared in a
+fault window (`window_outcome`), and what to record about the whole task (`evaluate`).
+
+A verdict rests only on time that was observed. In each fault window the service either broke or survived, or the
+outcome is unclear, as it is for a step that never became active. The outcome is written to the log as soon as the step
+has ended.
+
+Each leader creates a new evaluator for its term. The nodes then send all their samples again, so the new leader reaches
+the same conclusions as the old one. All times are milliseconds by the clock of the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.core.evaluation.assertions import AssertionEvaluator
+from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
+from raftchaos.core.evaluation.exposure import exposures, summarize_faults
+from raftchaos.core.evaluation.probe_series import ProbeSeries, series_for
+from raftchaos.core.evaluation.recovery import (
+    CONFIRMATION_SECONDS,
+    Recovery,
+    decision_timeout_seconds,
+    evaluate_one_shot_recovery,
+    evaluate_recovery,
+    slowest_probe_seconds,
+)
+from raftchaos.core.evaluation.retry_analysis import FaultPeriod
+from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
+from raftchaos.core.evaluation.sequential_test import ALPHA
+from raftchaos.core.evaluation.slo import Objective, SloStatus, objectives_for
+from raftchaos.core.evaluation.traffic import ClientTraffic, summarize_clients
+from raftchaos.core.evaluation.window_stats import STABLE_STREAK_MS
+from raftchaos.core.evaluation.windows import (
+    FaultWindow,
+    active_intervals_of,
+    last_fault_ms,
+    parallel_steps_windows,
+    unevaluated_windows,
+    window_since,
+    window_since_one_shot,
+)
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache
+from raftchaos.core.stats.response_times import response_times
+from raftchaos.model.judged import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
+from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.probe_counts import CountsUnderFaults
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import Observation
+from raftchaos.model.reasons.steady_state import (
+    Confounded,
+    Confounder,
+    DuringFaults,
+    FaultsStillActive,
+    PeriodicOutage,
+    PulseWindow,
+    SteadyStateReason,
+    StepNeverActive,
+)
+from raftchaos.model.resolved import AssertionKind, ProbePhase
+from raftchaos.model.runs import Run, Survival
+from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from raftchaos.model.tasks import Task
+from raftchaos.records.record import MAX_INT64
+
+MAX_RECONNECT_WAIT_SECONDS: Final = 30.0
+"""The longest wait after the last fault for clients to have as many open connections as before."""
+
+_MIN_ONE_SHOT_MEASUREMENTS: Final = 5
+"""The number of measurements to wait for after a one-shot fault, unless they take too long."""
+_CONFOUNDER_LOOKBACK_MS: Final = 15_000
+"""How far before the end of the last fault to search for confounders if the start of a breach is unknown."""
+
+SAMPLE_DELIVERY_SECONDS: Final = 3.0
+"""The longest wait for the samples of the nodes to arrive."""
+
+BASELINE_TIMEOUT_SECONDS: Final = 60.0
+"""The time within which a service must be shown to be healthy before the first fault."""
+
+
+class HealthAssessment(NamedTuple):
+    """The consequences of a service's current health for the planner."""
+
+    wait_reason: Observation | FaultsStillActive | None = None
+    """The reason why no fault may begin yet, or None if one may."""
+    breach: Explanation | None = None
+    """The reason why the task must end, or None if it may continue."""
+    is_decided: bool = True
+    """Whether the recovery of the service has been observed for long enough."""
+    awaits_recovery: bool = False
+    """Whether the service may have been unhealthy since the last fault, and its recovery is not evaluated yet."""
+
+
+class WindowOutcome(NamedTuple):
+    """The result of evaluating one fault window."""
+
+    survival: Survival
+    reason: SteadyStateReason | None = None
+    """The reason why the service broke or the result is unclear. None if the service survived."""
+    probe_counts: tuple[CountsUnderFaults, ...] = ()
+    """The counts of each probe in the window."""
+    outage_continues: bool = False
+    """Whether the service was still down at the end of the window."""
+    broke_in: BreachLocation | None = None
+    """The step and the time at which the service broke."""
+
+    @property
+    def is_confounded(self) -> bool:
+        """Whether something other than the faults may have broken the service."""
+        return isinstance(self.reason, Confounded)
+
+
+class Evaluator:
+    """The interface through which the planner learns about the service of a task.
+
+    This base class has no samples and never objects, which is what a dry run needs.
+    """
+
+    def assess_health(self, task: Task) -> HealthAssessment:
+        """Return what the current health of the service means for the task."""
+        return HealthAssessment()
+
+    def window_outcome(self, task: Task, window: FaultWindow) -> WindowOutcome | None:
+        """Return the outcome of a fault window, or None if it is not decided yet."""
+        return WindowOutcome(Survival.SURVIVED) if window.has_ended else None
+
+    def has_samples_until(self, until_ms: int) -> bool:
+        """Return whether the nodes have reported their clients' traffic up to this time, or the wait is over."""
+        return True
+
+    def failed_requests(self, task: Task) -> int:
+        """Return the highest number of bad requests that any probe has counted since the task was submitted."""
+        return 0
+
+    def evaluate(self, task: Task) -> Evaluation:
+        """Return the evaluation that is stored with the task."""
+        return Evaluation()
+
+
+def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
+    """Return the phase of a task, and the time from which samples count toward its current health.
+
+    The time between two steps also belongs to `Phase.AFTER`.
+    """
+    if not task.may_have_injected:
+        return ProbePhase.BEFORE, max(task.approved_ms, task.resting_ms)
+    since_ms = task.recovering_ms or max([task.resting_ms, *(run.ended_ms for run in runs)])
+    if not task.recovering_ms and any(run.live for run in runs):
+        return ProbePhase.CHAOS, since_ms
+    began_with_end_of_run = any(run.active_ms and run.ended_ms == since_ms for run in runs)
+    if began_with_end_of_run:
+        return ProbePhase.AFTER, last_fault_ms(task, runs)
+    # The phase began with the end of a pause.
+    return ProbePhase.AFTER, since_ms
+
+
+class _TaskMonitor:
+    """The probe series and the assertions of one task."""
+
+    def __init__(self, task: Task) -> None:
+        orchestration = task.orchestration
+        asserted_shares = {
+            assertion.of: 1 - assertion.bound
+            for assertion in orchestration.assertions
+            if assertion.claim is AssertionKind.HOLDS
+        }
+        # The traffic probes divide the significance level among them (Bonferroni correction).
+        alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
+        self.probe_series: list[ProbeSeries] = [
+            series_for(probe, partial(objectives_for, probe, asserted_shares.get(probe.name), alpha))
+            for probe in orchestration.steady_state
+        ]
+        self.assertions = AssertionEvaluator(orchestration)
+        self.phase_and_start = current_phase(task, ())
+        self.first_fault_ms = MAX_INT64
+        self.one_shot_window = window_since_one_shot(task, ())
+        self.parallel_windows: list[FaultWindow] = []
+        self.last_healthy_ms = 0
+        """The last time at which the service was healthy while no fault was active."""
+
+    def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
+        """Pass a sample to the assertions and to its probe. An index that the task does not have is ignored."""
+        self.assertions.on_sample(node, task_sample)
+        if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
+            self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
+
+    def series_in_phase(self, phase: ProbePhase) -> list[ProbeSeries]:
+        """Return the series of the probes that apply in a phase."""
+        return [series for series in self.probe_series if phase in series.probe.during]
+
+    def update(self, now_ms: int, windows: list[FaultWindow], until_ms: int = 0) -> None:
+        """Assign the buffered samples to the windows of the steps, and to the windows derived from them."""
+        views = [view for window in windows for view in window.pulse_views]
+        all_windows = [
+            *windows,
+            *views,
+            window_since(self.first_fault_ms),
+            self.one_shot_window,
+            *self.parallel_windows,
+        ]
+        _, phase_start_ms = self.phase_and_start
+        for series in self.probe_series:
+            series.set_phase(phase_start_ms, self.first_fault_ms)
+            series.retain_windows(all_windows)
+            series.update(now_ms, all_windows, until_ms)
+
+
+class _WindowEvidence:
+    """The results of all probes in one fault window, at one moment."""
+
+    def __init__(self, monitor: _TaskMonitor, window: FaultWindow, now_ms: int) -> None:
+        self._monitor = monitor
+        self._window = window
+        self._now_ms = now_ms
+        self._probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
+        self._objectives = [objective for series in self._probe_series for objective in series.objectives_in(window)]
+        # Pulsing faults are also evaluated in views, which add the time between the pulses or isolate one fault's
+        # pulses.
+        self._views = {
+            objective: view
+            for view in window.pulse_views
+            for series in self._probe_series
+            for objective in series.objectives_in(view)
+        }
+        self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
+        self._outage_continues = any(
+            objective.stats.current_outage(now_ms).measurements for objective in self._objectives
+        )
+
+    def first_breach(self) -> tuple[Objective, Observation, PulseWindow | None] | None:
+        """Return the first objective that is certainly breached, the evidence, and the pulse view that showed it."""
+        for objective in [*self._objectives, *self._views]:
+            if breach := objective.breach(self._now_ms, has_ended=self._window.has_ended):
+                return objective, breach, self._view_window if objective in self._views else None
+        return None
+
+    def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
+        """Yield each reason why the service is not certain to have survived the window, which must have ended."""
+        window = self._window
+        window_ms = window.active_duration_ms(window.end_ms)
+        for objective in self._objectives:
+            if reason := objective.inconclusive_reason(self._now_ms, window_ms, is_one_shot=window.is_one_shot):
+                yield reason, None
+        for objective, view in self._views.items():
+            if window.pulse or objective.stats.bad:
+                view_ms = min(window_ms, view.active_duration_ms(window.end_ms))
+                if reason := objective.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
+                    yield reason, self._view_window
+        if window.is_one_shot:
+            # Evaluate separately the time for which the target of the one-shot fault was down.
+            for series in self._probe_series:
+                for objective in series.replay(window.until_targets_returned):
+                    if window_ms < objective.tolerated_outage_ms:
+                        continue
+                    if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
+                        yield reason, None
+
+    def awaits_responses(self, task: Task, *, is_inconclusive: bool) -> bool:
+        """Return whether responses that may change the outcome can still arrive."""
+        if self._now_ms - self._window.end_ms < self._grace_seconds(task, is_inconclusive=is_inconclusive) * 1000:
+            return True
+        return any(series.awaits_responses(self._now_ms, self._window) for series in self._monitor.probe_series)
+
+    def outcome(
+        self, survival: Survival, reason: SteadyStateReason | None = None, broke_in: BreachLocation | None = None
+    ) -> WindowOutcome:
+        """Return an outcome with the counts of all probes."""
+        counts = tuple(_counts_in_window(series, self._window, self._now_ms) for series in self._monitor.probe_series)
+        return WindowOutcome(survival, reason, counts, self._outage_continues, broke_in)
+
+    def _grace_seconds(self, task: Task, *, is_inconclusive: bool) -> float:
+        """Return for how long after the end of the window its evaluation is postponed."""
+        slowest_sample_seconds = SAMPLE_DELIVERY_SECONDS + slowest_probe_seconds(task)
+        if not self._window.is_one_shot:
+            return slowest_sample_seconds if is_inconclusive else 0.0
+        if (
+            is_inconclusive
+            or self._outage_continues
+            or not all(objective.stats.streak_length for objective in self._objectives)
+        ):
+            # The outage may not be over yet, and its length decides the outcome.
+            return task.orchestration.recover_within_seconds
+        has_few_measurements = any(
+            objective.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for objective in self._objectives
+        )
+        seconds = slowest_sample_seconds if has_few_measurements else 0.0
+        if not self._monitor.series_in_phase(ProbePhase.AFTER):
+            # No probe watches the recovery, so delayed effects must be seen here.
+            return max(seconds, CONFIRMATION_SECONDS)
+        return seconds
+
+
+class SteadyStateEvaluator(Evaluator):
+    """The evaluator of a leader, which tracks the probes of all tasks and the traffic of their clients."""
+
+    def __init__(self) -> None:
+        self._monitors: dict[str, _TaskMonitor] = {}
+        self._clients = {"": ClientTraffic()}
+        """The traffic of each task's loads by task ID, and the traffic through the proxies under the empty string."""
+        self._probe_assignment = ProbeAssignmentCache()
+        self._first_update_ms = 0
+        self._now_ms = 0
+        self._state = ClusterState()
+
+    def on_samples(self, now_ms: int, state: ClusterState, node: str, samples: Iterable[TaskSample]) -> None:
+        """Record new samples of a node, which must be in their original order."""
+        for task_sample in samples:
+            task = state.tasks.get(task_sample.task)
+            if isinstance(task_sample.source, ClientTrafficSource) and (task is not None or not task_sample.task):
+                self._clients.setdefault(task_sample.task, ClientTraffic()).on_sample(node, task_sample.sample)
+            elif task is not None:
+                self._monitor_for(task).on_sample(now_ms, node, task_sample)
+
+    def update(self, now_ms: int, state: ClusterState) -> None:
+        """Process the buffered samples, and set the time and the state to which the planner's next calls refer."""
+        self._first_update_ms = self._first_update_ms or now_ms
+        self._now_ms = now_ms
+        self._state = state
+        self._monitors = {task_id: monitor for task_id, monitor in self._monitors.items() if task_id in state.tasks}
+        runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in self._monitors}
+        if runs_by_task:
+            for run in state.runs.values():
+                if run.id.task in runs_by_task:
+                    runs_by_task[run.id.task].append(run)
+        for task_id, monitor in self._monitors.items():
+            task = state.tasks[task_id]
+            runs = runs_by_task[task_id]
+            if task.status is TaskStatus.PAUSED:
+                monitor.assertions.on_pause(now_ms)
+            monitor.phase_and_start = current_phase(task, runs)
+            monitor.first_fault_ms = min((run.active_ms for run in runs if run.active_ms), default=MAX_INT64)
+            monitor.one_shot_window = window_since_one_shot(task, runs)
+            monitor.parallel_windows = parallel_steps_windows(task, runs)
+            monitor.update(now_ms, unevaluated_windows(Progress(task, runs)) if task.may_have_injected else [])
+        self._clients = {
+            task_id: traffic for task_id, traffic in self._clients.items() if not task_id or task_id in state.tasks
+        }
+        earliest_start_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
+        for traffic in self._clients.values():
+            traffic.forget_before(earliest_start_ms)
+
+    def assess_health(self, task: Task) -> HealthAssessment:
+        if not (task.orchestration.steady_state or task.orchestration.assertions):
+            return HealthAssessment()
+        phase, phase_start_ms = self._monitor_for(task).phase_and_start
+        if phase is ProbePhase.AFTER:
+            return self._assess_recovery(task, phase_start_ms)
+        if phase is ProbePhase.BEFORE:
+            return self._assess_baseline(task, phase_start_ms)
+        obstacle = self._unobservable_reason(task, ProbePhase.CHAOS)
+        return HealthAssessment(
+            FaultsStillActive(), Explanation.of(ReasonCategory.UNKNOWN, obstacle) if obstacle else None
+        )
+
+    def _assess_baseline(self, task: Task, phase_start_ms: int) -> HealthAssessment:
+        """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
+        monitor = self._monitor_for(task)
+        obstacle = self._unobservable_reason(task, ProbePhase.BEFORE)
+        statuses = self._statuses(task, ProbePhase.BEFORE) + monitor.assertions.baseline_statuses(self._now_ms)
+        breached = next((status for status in statuses if status.holds is False), None)
+        if obstacle:
+            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, obstacle))
+        if breached and not breached.is_measurable:
+            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, breached.observation))
+        if breached:
+            confounder = self._find_confounder(task, (), max(phase_start_ms, task.submitted_ms))
+            return HealthAssessment(breach=Explanation.of(ReasonCategory.NOT_WELL, breached.observation, confounder))
+        wait_reason = next((status.observation for status in statuses if not status.holds), None)
+        if not wait_reason:
+            monitor.last_healthy_ms = self._now_ms
+        waited_ms = self._now_ms - max(
+            phase_start_ms, task.submitted_ms, self._first_update_ms, monitor.last_healthy_ms
+        )
+        if wait_reason and waited_ms > (BASELINE_TIMEOUT_SECONDS + decision_timeout_seconds(task, statuses)) * 1000:
+            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, wait_reason))
+        return HealthAssessment(wait_reason)
+
+    def window_outcome(self, task: Task, window: FaultWindow) -> WindowOutcome | None:
+        monitor = self._monitor_for(task)
+        if window.has_ended:
+            if not self.has_samples_until(window.end_ms):
+                return None
+            monitor.update(
+                self._now_ms, unevaluated_windows(Progress(task, self._state.runs_of(task.id))), window.end_ms
+            )
+        evidence = _WindowEvidence(monitor, window, self._now_ms)
+        if breached := self._outcome_if_breached(task, window, evidence):
+            return breached
+        if not window.has_ended:
+            return None
+        if not window.intervals:
+            run_reason = next((run.reason for run in window.runs if run.reason), "")
+            return WindowOutcome(
+                Survival.UNCLEAR, StepNeverActive(task.orchestration.steps[window.step].name, run_reason)
+            )
+        reason = self._inconclusive_reason(task, window, evidence)
+        if evidence.awaits_responses(task, is_inconclusive=reason is not None):
+            return None
+        return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
+
+    def _outcome_if_breached(
+        self, task: Task, fault_window: FaultWindow, evidence: _WindowEvidence
+    ) -> WindowOutcome | None:
+        """Return the outcome of a window in which an objective was certainly breached, and otherwise None."""
+        breach = evidence.first_breach()
+        if breach is None:
+            return None
+        objective, observation, pulse_view = breach
+        since_ms, until_ms = objective.breach_interval(self._now_ms)
+        on_ms = min((run.active_ms for run in fault_window.runs if run.active_ms), default=0)
+        since_ms = max(since_ms, on_ms)
+        suspect_runs = [
+            run
+            for run in self._state.runs_of(task.id)
+            if run in fault_window.runs or was_active_between(run, since_ms, until_ms)
+        ]
+        finding = DuringFaults(exposures(task, suspect_runs, self._now_ms), observation, pulse_view)
+        confounder = self._find_confounder(task, fault_window.runs, since_ms, until_ms)
+        reason = Confounded(finding, confounder) if confounder else finding
+        return evidence.outcome(Survival.BROKE, reason, BreachLocation(fault_window.step, since_ms, since_ms - on_ms))
+
+    def _inconclusive_reason(
+        self, task: Task, fault_window: FaultWindow, evidence: _WindowEvidence
+    ) -> DuringFaults | None:
+        """Return why the service is not certain to have survived a window that has ended, or None if it is."""
+        if kubelet_probes_hit := find_kubelet_probes_hit(task, fault_window.runs):
+            return DuringFaults(exposures(task, fault_window.runs, self._now_ms), kubelet_probes_hit)
+        for observation, pulse_view in evidence.inconclusive_reasons():
+            return DuringFaults(exposures(task, fault_window.runs, self._now_ms), observation, pulse_view)
+        return None
+
+    def has_samples_until(self, until_ms: int) -> bool:
+        if not self._delivery_time_passed(self._first_update_ms):
+            # The nodes are still sending all their samples to this new leader.
+            return False
+        nodes = self._live_nodes()
+        return self._delivery_time_passed(until_ms) or all(
+            traffic.has_samples_until(nodes, until_ms) for traffic in self._clients.values()
+        )
+
+    def failed_requests(self, task: Task) -> int:
+        return max((series.bad for series in self._monitor_for(task).probe_series), default=0)
+
+    def evaluate(self, task: Task) -> Evaluation:
+        """Return the evaluation that is stored with the task.
+
+        The planner stores it twice: when the last fault has been reverted, and when the task ends. The results under
+        the faults are thus safe in the log even if the node that measured them is lost during recovery.
+        """
+        monitor = self._monitor_for(task)
+        runs = self._state.runs_of(task.id)
+        summaries = self._summarize_probes(task, runs)
+        if not task.started_ms:
+            return Evaluation(probes=summaries)
+        first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
+        off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
+        intervals = active_intervals_of(task, runs) if task.orchestration.assertions else ()
+        fault_period = FaultPeriod(intervals or ((first_ms, off_ms),))
+
+        if not task.recovering_ms:
+            traffic = self._clients.get(task.id, self._clients[""])
+            clients = summarize_clients(*traffic.counts_between(first_ms, off_ms))
+            confounder = self._find_confounder(task, runs, first_ms, off_ms) if clients else None
+            return replace(
+                task.judged,
+                clients=Confounded(clients, confounder) if clients and confounder else clients,
+                survived=None if task.final else summarize_faults(task, runs, summaries),
+                probes=summaries,
+                assertions=monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, {}),
+            )
+
+        statuses = self._statuses(task, ProbePhase.AFTER)
+        _, recovery_start_ms = current_phase(task, runs)
+        result = self._evaluate_recovery(task, recovery_start_ms, statuses)
+        probe_names = [probe.name for probe in task.orchestration.steady_state if ProbePhase.AFTER in probe.during]
+        status_by_probe = dict(zip(probe_names, statuses, strict=True))
+        assertions = monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, status_by_probe)
+        return replace(
+            task.judged,
+            broken=result.breach,
+            unknown=task.judged.unknown or result.inconclusive,
+            anyway=result.periodic_outage,
+            recovered_ms=result.recovered_ms,
+            probes=summaries,
+            assertions=_keep_decided(task.judged.assertions, assertions),
+        )
+
+    def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[StoredProbeSummary, ...]:
+        """Return the current summary of each probe of a task."""
+        monitor = self._monitor_for(task)
+        since_first_fault = window_since(monitor.first_fault_ms)
+        summaries = []
+        for series in monitor.probe_series:
+            summary = _summarize_probe(
+                series, task.judged.probes, runs, _counts_in_window(series, since_first_fault, self._now_ms)
+            )
+            if not task.recovering_ms:
+                # The sum over overlapping steps would count a request more than once.
+                for window in monitor.parallel_windows:
+                    counts = _counts_in_window(series, window, self._now_ms)
+                    if counts.asked:
+                        summary = replace(summary, under=counts)
+            summaries.append(summary)
+        return tuple(summaries)
+
+    # ---- Recovery and current health
+
+    def _assess_recovery(self, task: Task, off_ms: int) -> HealthAssessment:
+        """Decide whether the service has recovered from the fault that ended at `off_ms`.
+
+        A service that is unhealthy between two faults must recover just as after the last one. Otherwise the next
+        fault would hide a late recovery, or be blamed for the outage.
+        """
+        statuses = self._statuses(task, ProbePhase.AFTER)
+        monitor = self._monitor_for(task)
+        objectives = [
+            objective for series in monitor.series_in_phase(ProbePhase.AFTER) for objective in series.health_objectives
+        ]
+        wait_reason = next((status.observation for status in statuses if not status.holds), None)
+        is_down = any(objective.is_down for objective in objectives)
+
+        # If the service became stable in time and well before this term, an earlier leader saw it recover.
+        deadline_ms = min(
+            off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_update_ms - STABLE_STREAK_MS
+        )
+        was_stable_earlier = all(0 < objective.stats.stable_since_ms <= deadline_ms for objective in objectives)
+        if monitor.last_healthy_ms <= off_ms and objectives and was_stable_earlier:
+            monitor.last_healthy_ms = self._now_ms
+
+        # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
+        already_recovered = not task.recovering_ms and monitor.last_healthy_ms > off_ms
+        result = self._evaluate_recovery(task, monitor.last_healthy_ms if already_recovered else off_ms, statuses)
+        problem = result.breach or result.inconclusive
+        if already_recovered and all(status.holds is not False for status in statuses) and not is_down:
+            problem = None
+        is_healthy = not (wait_reason or problem) and (result.is_decided or already_recovered)
+        if is_healthy:
+            monitor.last_healthy_ms = self._now_ms
+
+        is_decided = result.is_decided and (bool(problem) or self._clients_reconnected(task))
+        assertions_ready = not monitor.assertions.awaits_samples(self._now_ms, task.recovering_ms, self._live_nodes())
+        has_all_samples = self._delivery_time_passed(self._first_update_ms)
+        if not (is_decided and assertions_ready and has_all_samples):
+            looks_breached = any(objective.looks_breached(self._now_ms) for objective in objectives)
+            was_unhealthy = looks_breached or any(status.last_unhealthy_ms for status in statuses)
+            is_recovering = is_down or (was_unhealthy and not (is_healthy or already_recovered))
+            return HealthAssessment(wait_reason, is_decided=False, awaits_recovery=is_recovering or not has_all_samples)
+        if not problem:
+            return HealthAssessment(wait_reason)
+        category = ReasonCategory.STEADY_STATE if result.breach else ReasonCategory.UNKNOWN
+        # A task that is already recovering gets this summary with its verdict.
+        summary = None if task.recovering_ms else self.evaluate(task).survived
+        return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
+
+    def _evaluate_recovery(self, task: Task, off_ms: int, statuses: list[SloStatus]) -> Recovery:
+        """Evaluate the recovery, and make a breach inconclusive if periodic outages or a confounder explain it."""
+        runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
+        monitor = self._monitor_for(task)
+        result = evaluate_recovery(self._now_ms, task, off_ms, statuses)
+        probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
+        if result.is_decided and not (result.breach or task.final):
+            result = (
+                evaluate_one_shot_recovery(self._now_ms, task, runs, probe_series, monitor.one_shot_window) or result
+            )
+        if result.is_decided and (result.breach or task.judged.broke_in):
+            for series in probe_series:
+                pattern = series.periodicity(off_ms)
+                if pattern and pattern.continues_without_faults:
+                    periodic = PeriodicOutage(series.probe.name, pattern.period_ms)
+                    return Recovery(is_decided=True, inconclusive=periodic, periodic_outage=periodic)
+                if pattern and self._now_ms < pattern.next_outage_by_ms + SAMPLE_DELIVERY_SECONDS * 1000:
+                    # Wait to see whether the next outage comes on schedule.
+                    return Recovery(is_decided=False)
+        breach_start_ms, breach_end_ms = result.breach_interval
+        since_ms = breach_start_ms or monitor.last_healthy_ms or off_ms - _CONFOUNDER_LOOKBACK_MS
+        if result.breach and (confounder := self._find_confounder(task, (), since_ms, breach_end_ms)):
+            return Recovery(is_decided=True, inconclusive=Confounded(result.breach, confounder))
+        return result
+
+    def _statuses(self, task: Task, phase: ProbePhase) -> list[SloStatus]:
+        return [series.status(self._now_ms) for series in self._monitor_for(task).series_in_phase(phase)]
+
+    def _unobservable_reason(self, task: Task, phase: ProbePhase) -> Observation | None:
+        """Return why the service cannot be observed. Return None if it can, or if another probe sees it fail."""
+        assignments = zip(
+            self._monitor_for(task).probe_series,
+            self._probe_assignment.nodes_by_probe(task, self._state.nodes),
+            strict=True,
+        )
+        obstacles = {
+            series: series.unobservable_reason(self._now_ms, nodes)
+            for series, nodes in assignments
+            if phase in series.probe.during
+        }
+        observing = (series for series, obstacle in obstacles.items() if obstacle is None)
+        if phase is ProbePhase.CHAOS and any(not series.status(self._now_ms).holds for series in observing):
+            return None
+        return next((obstacle for obstacle in obstacles.values() if obstacle), None)
+
+    def _clients_reconnected(self, task: Task) -> bool:
+        """Return whether the clients have reopened all their connections, or the wait for that is over."""
+        off_ms = task.recovering_ms or self._now_ms
+        return self._now_ms - off_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000 or self._clients[""].has_reconnected(
+            task.started_ms, off_ms
+        )
+
+    # ---- Helpers
+
+    def _live_nodes(self) -> list[str]:
+        """Return the names of the nodes that have not failed."""
+        return [name for name, node in self._state.nodes.items() if node.status is not NodeStatus.FAILED]
+
+    def _delivery_time_passed(self, since_ms: int) -> bool:
+        """Return whether all samples taken before `since_ms` have had time to arrive."""
+        return self._now_ms - since_ms >= SAMPLE_DELIVERY_SECONDS * 1000
+
+    def _find_confounder(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> Confounder | None:
+        """Return what else happened to the service in that time and may be the cause of a failure, or None."""
+        return find_confounder(self._state, task, runs, since_ms, until_ms or self._now_ms)
+
+    def _monitor_for(self, task: Task) -> _TaskMonitor:
+        monitor = self._monitors.get(task.id)
+        if monitor is None:
+            monitor = self._monitors[task.id] = _TaskMonitor(task)
+        return monitor
+
+
+def _summarize_probe(
+    series: ProbeSeries, stored: Iterable[StoredProbeSummary], runs: Iterable[Run], overall_counts: CountsUnderFaults
+) -> StoredProbeSummary:
+    """Return the summary of a probe that is stored in the log, updated with its current counts and response times."""
+    name = series.probe.name
+    previous = next((summary for summary in stored if summary.name == name), StoredProbeSummary(name))
+    times_before, times_during, times_after = response_times(series.response_times, runs)
+    return replace(
+        previous,
+        asked=series.total,
+        bad=series.bad,
+        unknown=series.not_run,
+        found=series.last_value,
+        whole=overall_counts,
+        before=times_before or previous.before,
+        faults=times_during or previous.faults,
+        after=times_after or previous.after,
+        below_ms=int(series.probe.expect.get("belowMs") or 0),
+    )
+
+
+def _counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsUnderFaults:
+    """Return the counts of a probe in a window, taken from the objective and vantage point with the most errors."""
+    all_stats = (objective.reported_stats for objective in series.objectives_in(window))
+    worst = max(all_stats, key=lambda stats: (stats.bad, stats.total))
+    outage = worst.longest_outage(now_ms)
+    return CountsUnderFaults(int(worst.total), int(worst.bad), outage.estimated_ms if outage.measurements else 0)
+
+
+def _keep_decided(
+    stored: tuple[StoredAssertionResult, ...], current: tuple[StoredAssertionResult, ...]
+) -> tuple[StoredAssertionResult, ...]:
+    """Return the current results, but keep a stored result if the loss of a node has since made it undecidable."""
+    pairs = zip(stored or current, current, strict=True)
+    return tuple(old if new.held is None and old.held is not None else new for old, new in pairs)

@@ -1,0 +1,108 @@
+"""Summarize to which faults a service was exposed, and how it fared. The summaries accompany a verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from raftchaos.core.stats.active_intervals import active_ms, common_pulse, merge_intervals
+from raftchaos.model.judged import StoredProbeSummary
+from raftchaos.model.proxy_faults import EXPLORE, PROXY_FAULTS
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.steady_state import (
+    ErrorsOutsideFaults,
+    Exposure,
+    FaultsSurvived,
+    FaultSummary,
+    MultiStepExposure,
+    NodeFaultExposure,
+    NoProbeRanDuringFaults,
+    NotCheckedDuringFaults,
+    ProxyFaultExposure,
+    SearchExposure,
+)
+from raftchaos.model.resolved import ProbePhase, ResolvedStep
+from raftchaos.model.runs import Run
+from raftchaos.model.tasks import Task
+
+# The errors outside the faults are worth reporting if they exceed those under the faults by one of these margins.
+_ERROR_FACTOR: Final = 1.5
+_ERROR_MARGIN: Final = 2
+_OUTAGE_MARGIN_MS: Final = 3_000
+
+
+def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, ...]:
+    """Return one exposure for each step of the runs. If steps overlap, any of them may have broken the service."""
+    runs_by_step: dict[int, list[Run]] = {}
+    for run in runs:
+        runs_by_step.setdefault(run.id.step, []).append(run)
+    steps = task.orchestration.steps
+    return tuple(_step_exposure(steps[index], step_runs, now_ms) for index, step_runs in runs_by_step.items())
+
+
+def summarize_faults(
+    task: Task, runs: Sequence[Run], probe_summaries: Iterable[StoredProbeSummary]
+) -> FaultSummary | None:
+    """Summarize the time under faults. Return None if no fault became active, or the task has no steady state."""
+    indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
+    steps = [task.orchestration.steps[index] for index in indexes]
+    if not steps or not task.orchestration.steady_state:
+        return None
+    if len(steps) == 1:
+        exposure = _step_exposure(steps[0], runs)
+    else:
+        exposure = MultiStepExposure(len(steps), _duration_ms(steps, runs))
+
+    probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
+    if not probes:
+        return NotCheckedDuringFaults(exposure)
+    answered = [summary for summary in probe_summaries if summary.name in probes and summary.under.asked]
+    if not answered:
+        return NoProbeRanDuringFaults(exposure)
+    worst = max(answered, key=lambda summary: (summary.under.bad, summary.under.asked))
+    return FaultsSurvived(
+        exposure,
+        worst.name,
+        is_traffic=probes[worst.name].type == "traffic",
+        total=worst.under.asked,
+        wrong=worst.under.bad,
+        longest_outage_ms=worst.under.outage_ms,
+        tolerated_outage_seconds=probes[worst.name].hiccup_seconds,
+    )
+
+
+def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> ErrorsOutsideFaults | None:
+    """Return the counts that include the time between and after the faults, or None if they add little."""
+    worst = max(probe_summaries, key=lambda summary: summary.whole.bad - summary.under.bad, default=None)
+    if worst is None:
+        return None
+    more_errors = worst.whole.bad >= _ERROR_FACTOR * worst.under.bad + _ERROR_MARGIN
+    longer_outage = worst.whole.outage_ms >= worst.under.outage_ms + _OUTAGE_MARGIN_MS
+    if more_errors or longer_outage:
+        return ErrorsOutsideFaults(worst.name, worst.whole.asked, worst.whole.bad, worst.whole.outage_ms)
+    return None
+
+
+def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> Exposure:
+    duration_ms = _duration_ms([step], runs, now_ms)
+    fault_types = sorted({fault.type for fault in step.faults})
+    if fault_types == [EXPLORE]:
+        return SearchExposure(duration_ms)
+    # The proxies come from the parameters, because a finished run no longer has its targets.
+    common = step.faults[0].common
+    proxies = (common.calls,) if common.calls else common.proxies
+    if proxies and len(step.faults) == 1 and fault_types[0] in PROXY_FAULTS:
+        return ProxyFaultExposure(fault_types[0], NameSample.of(sorted(proxies)), duration_ms)
+    nodes = sorted({run.node for run in runs if run.active_ms})
+    return NodeFaultExposure(NameSample.of(fault_types), NameSample.of(nodes), duration_ms)
+
+
+def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int = 0) -> int | None:
+    """Return for how long the faults of the steps have been active, or None if all are one-shot faults."""
+    if not any(step.runs_full_duration for step in steps):
+        return None
+    intervals = merge_intervals(
+        (run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms
+    )
+    pulse = common_pulse(steps[0]) if len(steps) == 1 else None
+    return sum(active_ms(off_ms - on_ms, pulse) for on_ms, off_ms in intervals)

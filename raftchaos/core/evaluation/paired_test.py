@@ -1,0 +1,174 @@
+"""Anytime-valid tests of whether a set of faults breaks a service, or holds.
+
+The tests use testing by betting (Ramdas, Grünwald, Vovk and Shafer, 2023). Each keeps an *e-value*: a product of
+factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality it ever reaches 1/r with
+probability at most r, so a test may be evaluated after every observation.
+
+- The *paired test* shows that a set of faults fails more requests than each subset with one fault less.
+- The *randomization test* shows that a global fault, which affects all requests, breaks the service by itself.
+- The *hold test* shows that a set fails less than the share `MAX_TOLERATED_FAILURE_SHARE` of the requests that it
+  touches.
+
+`raftchaos/core/explore/DESIGN.md` has the formulas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import ceil, log
+from typing import Final
+
+from msgspec import Struct
+
+from raftchaos.model.weak_spots import ALPHA, MAX_TOLERATED_FAILURE_SHARE
+
+BET_FRACTIONS: Final = (0.35, 0.95)
+"""The bet fractions of a paired test, mixed equally. The first tolerates noise; the second is fast without noise."""
+_ALPHA_SPENDING_SPREAD: Final = 8
+"""The number of initial tests that share the first half of the error budget."""
+_MAX_BLOCKS: Final = 300
+_MAX_LOOKAHEAD_BLOCKS: Final = 30
+
+# The futility score is a heuristic. Abandoning a test cannot cause a false finding, so it needs no guarantee.
+_MAX_FUTILITY_SCORE: Final = 5.0
+_FUTILITY_THRESHOLD: Final = -3
+_SET_FAILED_REWARD: Final = 2.5
+_SUBSET_FAILED_PENALTY: Final = 1.0
+_SET_PASSED_PENALTY: Final = 0.27
+_SET_NOT_REACHED_PENALTY: Final = 0.05
+
+INITIAL_HOLD_E_VALUE: Final = 0.5
+"""The initial e-value of a hold test. The other half is added in installments, after failures."""
+_HOLD_BET_FRACTION: Final = 0.9
+SUCCESS_FACTOR: Final = 1 + _HOLD_BET_FRACTION * MAX_TOLERATED_FAILURE_SHARE / (1 - MAX_TOLERATED_FAILURE_SHARE)
+"""The factor by which a successful request multiplies the e-value of a hold test."""
+
+
+def rejection_threshold(test_number: int) -> float:
+    """Return the e-value at which a sequential test rejects its null hypothesis.
+
+    The thresholds spend the search's error budget over an unbounded number of tests (alpha spending), so that the
+    probability of any false finding is at most `ALPHA`.
+
+    Args:
+        test_number: Position of the test within the search, starting at 1.
+    """
+    spread = _ALPHA_SPENDING_SPREAD
+    return (test_number + spread) * (test_number + spread - 1) / spread / ALPHA
+
+
+class PairedSequentialTest(Struct, array_like=True):
+    """A sequential test that compares a set of faults with each subset that lacks one of them.
+
+    This is a randomized block design. A *block* has one request for each *arm* (the full set and each subset) in random
+    order, so unrelated failures affect all arms alike. The null hypothesis is that the set's failure rate exceeds that
+    of some subset by at most `tolerance`. It is falsely rejected with probability at most 1 / `threshold`.
+
+    Blocks must be observed in the order in which they were created, and none may be omitted because of its outcome.
+    """
+
+    threshold: float
+    tolerance: float
+    e_values: list[list[float]]
+    """The e-value against each subset, split into one component for each bet fraction."""
+    blocks: int = 0
+    futility_score: float = 0.0
+    """A heuristic score that falls while the set appears harmless. The test is abandoned when it is too low."""
+
+    @classmethod
+    def start(cls, subset_count: int, test_number: int, tolerance: float) -> PairedSequentialTest:
+        """Create a test against `subset_count` subsets, with an e-value of 1 against each."""
+        e_values = [[1 / len(BET_FRACTIONS)] * len(BET_FRACTIONS) for _ in range(subset_count)]
+        return cls(rejection_threshold(test_number), tolerance, e_values)
+
+    def observe(self, set_failed: bool, subsets_failed: Sequence[bool], *, touched: bool = True) -> None:
+        """Update the test with the outcomes of one block.
+
+        Args:
+            set_failed: Whether the request with the full set failed.
+            subsets_failed: Whether the request with each subset failed.
+            touched: Whether the request with the full set reached the proxies of all its faults.
+        """
+        self.blocks += 1
+        for components, subset_failed in zip(self.e_values, subsets_failed, strict=True):
+            components[:] = self._updated(components, set_failed - subset_failed)
+        if any(subsets_failed):
+            self.futility_score -= _SUBSET_FAILED_PENALTY
+        elif set_failed:
+            self.futility_score = min(_MAX_FUTILITY_SCORE, self.futility_score + _SET_FAILED_REWARD)
+        else:
+            self.futility_score -= _SET_PASSED_PENALTY if touched else _SET_NOT_REACHED_PENALTY
+
+    def interrupt(self) -> None:
+        """Account for blocks in flight whose outcomes will never be known.
+
+        Slow failures are the most likely to be among them, so the first such block counts as the worst outcome.
+        """
+        for components in self.e_values:
+            components[:] = self._updated(components, -1)
+
+    def _updated(self, components: list[float], difference: int) -> list[float]:
+        """Return an e-value's components after a block in which the set failed `difference` more than the subset."""
+        gain = (difference - self.tolerance) / (1 + self.tolerance)
+        return [
+            component * (1 + bet_fraction * gain)
+            for component, bet_fraction in zip(components, BET_FRACTIONS, strict=True)
+        ]
+
+    @property
+    def is_significant(self) -> bool:
+        """Whether the set is proven to break the service, and to be minimal."""
+        return min(map(sum, self.e_values)) >= self.threshold
+
+    @property
+    def is_futile(self) -> bool:
+        """Whether the test should be abandoned without a finding."""
+        return not self.is_significant and (self.futility_score < _FUTILITY_THRESHOLD or self.blocks >= _MAX_BLOCKS)
+
+    @property
+    def min_remaining_blocks(self) -> int:
+        """The number of further blocks that significance takes in the best case, up to `_MAX_LOOKAHEAD_BLOCKS`."""
+        e_values = self.e_values
+        for blocks in range(_MAX_LOOKAHEAD_BLOCKS):
+            if min(map(sum, e_values)) >= self.threshold:
+                return blocks
+            e_values = [self._updated(components, 1) for components in e_values]
+        return _MAX_LOOKAHEAD_BLOCKS
+
+
+def randomization_e_value(failure_rates: Sequence[float], faulty_period: int) -> float:
+    """Return the factor by which one block multiplies the e-value of a randomization test.
+
+    If the fault has no effect, the factor averages 1 over the random choice of the period, whatever the rates are.
+
+    Args:
+        failure_rates: The share of requests that failed in each period of the block.
+        faulty_period: The index of the period that was chosen at random to have the fault.
+    """
+    total = sum(failure_rates)
+    if not total:
+        return 1.0
+    bet_fraction = BET_FRACTIONS[-1]
+    return 1 - bet_fraction + bet_fraction * len(failure_rates) * failure_rates[faulty_period] / total
+
+
+def e_value_after_failure(e_value: float, failure_number: int, baseline_rate: float = 0.0) -> float:
+    """Return the e-value of a hold test after a failed request.
+
+    Another fault may have caused the failure, so an installment is added that lets the test recover. The initial
+    e-value and all installments add up to 1, which keeps the test valid.
+
+    Args:
+        e_value: The e-value before the request.
+        failure_number: Position of this failure among the test's failures, starting at 1.
+        baseline_rate: The share of requests without faults that end in the same way. The null hypothesis is that
+            the share with faults is higher by at least `MAX_TOLERATED_FAILURE_SHARE`.
+    """
+    failure_factor = SUCCESS_FACTOR - (SUCCESS_FACTOR - 1) / (MAX_TOLERATED_FAILURE_SHARE + baseline_rate)
+    installment = (1 - INITIAL_HOLD_E_VALUE) / (failure_number * (failure_number + 1))
+    return e_value * failure_factor + installment
+
+
+def successes_needed(e_value: float, threshold: float) -> int:
+    """Return how many consecutive successes raise the e-value of a hold test to `threshold`."""
+    return max(0, ceil(log(threshold / e_value) / log(SUCCESS_FACTOR)))

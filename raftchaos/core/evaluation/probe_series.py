@@ -1,0 +1,444 @@
+"""The series of samples of one probe, and their assignment to fault windows.
+
+A `ProbeSeries` converts samples into measurements, one for each objective of the probe, and feeds them to two kinds of
+objectives: those of each fault window that the measurement falls in, and those that track the *current health* since
+the start of the task's present phase.
+
+Measurements are kept apart by *vantage point*. That is the name of the node if several nodes run the probe
+independently, and otherwise an empty string.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.core.evaluation.periodicity import Periodicity, detect_periodicity
+from raftchaos.core.evaluation.samples import ProbeSample
+from raftchaos.core.evaluation.slo import Objective, SloStatus
+from raftchaos.core.evaluation.traffic import StragglerTracker
+from raftchaos.core.evaluation.window_stats import Measurement
+from raftchaos.core.evaluation.windows import FaultWindow, WindowKey
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.probes import traffic
+from raftchaos.model.reasons.observations import (
+    LatestRequestsFailed,
+    NoNodeCanProbe,
+    NotProbedYet,
+    NoTrafficToObserve,
+    Observation,
+    ProbeCouldNotRun,
+    ProbeNotReported,
+    RequestsHanging,
+)
+from raftchaos.model.resolved import ResolvedProbe, SourcePolicy
+from raftchaos.records.record import MAX_INT64
+
+_FAILOVER_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 2 * limits.PING_INTERVAL
+"""The time until another node takes over the probe of a lost node."""
+_HISTORY_MS: Final = 300_000
+"""How long measurements are kept for replay. A phase may begin well before the previous one has been evaluated."""
+_AGGREGATION_DELAY_MS: Final = 2_000
+"""The wait for all nodes to report a second of traffic. Samples that arrive later are added to the next second."""
+_STALL_WAIT_MS: Final = 12_000
+"""The time after a fault within which some of its stalled requests are answered, if any ever are."""
+_STRAGGLER_TIMEOUT_MS: Final = 35_000
+"""The time after a fault by which all of its requests have ended. Clients rarely wait for more than 30 seconds."""
+_NO_TRAFFIC_SECONDS: Final = 60.0
+"""The time without any request after which the service counts as unobservable."""
+_BASELINE_MEASUREMENTS: Final = 100
+"""The number of measurements before the first fault that form the baseline."""
+_MAX_RESPONSE_TIMES: Final = 10_000
+"""The number of response times that are kept."""
+
+_FAILED_REQUEST: Final = Measurement(0, 0, total=1, bad=1)
+_NO_REQUEST: Final = Measurement(0, 0, total=0)
+
+ObjectiveFactory = Callable[[], list[Objective]]
+"""Creates the objectives of a probe for a new window."""
+_ObjectivesByWindow = dict[tuple[WindowKey, str], list[Objective]]
+"""The objectives of a probe for each combination of window and vantage point."""
+
+
+class ProbeSeries(ABC):
+    """The measurements of one probe in one task, and the objectives that evaluate them."""
+
+    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
+        self.probe = probe
+        self._new_objectives = new_objectives
+        self._by_window: _ObjectivesByWindow = {}
+        self._health: dict[str, list[Objective]] = {}
+        self._baseline: dict[str, deque[tuple[Measurement, ...]]] = {}
+        self._first_fault_ms = 0
+        self._phase_start_ms = 0
+        self._recent: deque[tuple[str, tuple[Measurement, ...]]] = deque()
+        self.total = 0
+        self.bad = 0
+        self.not_run = 0
+        """The number of times that the probe could not be run."""
+        self.last_value: float | None = None
+        """The numeric value of the latest response that had one."""
+        self.response_times: deque[tuple[int, int]] = deque(maxlen=_MAX_RESPONSE_TIMES)
+        """The start time and the duration of the latest requests, in milliseconds."""
+
+    @abstractmethod
+    def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
+        """Buffer the next sample of a node."""
+
+    @abstractmethod
+    def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
+        """Assign the buffered samples to the windows. All samples from before `until_ms` are known to have arrived."""
+
+    @abstractmethod
+    def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
+        """Return why the service cannot be observed now by the nodes that are to probe it, or None if it can."""
+
+    def awaits_responses(self, now_ms: int, window: FaultWindow) -> bool:
+        """Return whether a request that began before the end of the window may still be pending."""
+        last_request_ms = min((objectives[0].stats.last_begin_ms for objectives in self._health.values()), default=0)
+        return (
+            last_request_ms < window.end_ms
+            and now_ms - window.end_ms < 1000 * self.probe.timeout_seconds + _AGGREGATION_DELAY_MS
+        )
+
+    def set_phase(self, phase_start_ms: int, first_fault_ms: int) -> None:
+        """Base the current health on the time since `phase_start_ms`, and end the baseline at the first fault."""
+        self._first_fault_ms = first_fault_ms
+        if phase_start_ms != self._phase_start_ms:
+            self._phase_start_ms = phase_start_ms
+            self._health = {}
+            for vantage, measurements in self._recent:
+                self._update_health(vantage, measurements)
+
+    def status(self, now_ms: int) -> SloStatus:
+        """Return the current health, which is the worst status of any objective at any vantage point."""
+        statuses = [objective.status(now_ms) for objective in self.health_objectives]
+        if not statuses:
+            return SloStatus(None, NotProbedYet(self.probe.name))
+        unmet = [status for status in statuses if not status.holds]
+        if unmet:
+            return next((status for status in unmet if status.holds is False), unmet[0])
+        return SloStatus(
+            True,
+            healthy_since_ms=max(status.healthy_since_ms for status in statuses),
+            last_unhealthy_ms=max(status.last_unhealthy_ms for status in statuses),
+        )
+
+    @property
+    def health_objectives(self) -> list[Objective]:
+        """The objectives of all vantage points that track the health in the present phase."""
+        return [objective for objectives in self._health.values() for objective in objectives]
+
+    def periodicity(self, off_ms: int) -> Periodicity | None:
+        """Return the periodic pattern of the outages, given that the last fault ended at `off_ms`.
+
+        The result is None if there is no pattern, or if the history no longer reaches back to the baseline.
+        """
+        history = [measurements[0] for vantage, measurements in self._recent if vantage == self._recent[-1][0]]
+        return detect_periodicity(history, off_ms) if history and history[0].begin_ms < self._first_fault_ms else None
+
+    def objectives_in(self, window: FaultWindow) -> list[Objective]:
+        """Return the objectives of all vantage points in a window, or empty objectives if it has no measurements."""
+        matching = (objectives for (key, _), objectives in self._by_window.items() if key == window.key)
+        return [objective for objectives in matching for objective in objectives] or self._new_objectives()
+
+    def replay(self, window: FaultWindow) -> list[Objective]:
+        """Return new objectives that have evaluated the recent history against a window that was not tracked."""
+        by_window: _ObjectivesByWindow = {}
+        for vantage, measurements in self._recent:
+            self._assign_to_window(by_window, window, vantage, measurements)
+        return [objective for objectives in by_window.values() for objective in objectives] or self._new_objectives()
+
+    def retain_windows(self, windows: Iterable[FaultWindow]) -> None:
+        """Discard the objectives of all other windows, which have been evaluated."""
+        keys = {window.key for window in windows}
+        self._by_window = {
+            (key, vantage): objectives for (key, vantage), objectives in self._by_window.items() if key in keys
+        }
+
+    def _record(self, vantage: str, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
+        """Record the measurements of one sample, of which there is one for each objective."""
+        begin_ms = measurements[0].begin_ms
+        self._recent.append((vantage, measurements))
+        if begin_ms < self._first_fault_ms:
+            self._baseline.setdefault(vantage, deque(maxlen=_BASELINE_MEASUREMENTS)).append(measurements)
+        while self._oldest_begin_ms() < begin_ms - _HISTORY_MS:
+            self._recent.popleft()
+        for window in windows:
+            self._assign_to_window(self._by_window, window, vantage, measurements)
+        self._update_health(vantage, measurements)
+
+    def _oldest_begin_ms(self) -> int:
+        _, measurements = self._recent[0]
+        return measurements[0].begin_ms
+
+    def _assign_to_window(
+        self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: str, measurements: tuple[Measurement, ...]
+    ) -> None:
+        """Pass each measurement to its objective in a window, if it counts for that window."""
+        for index, measurement in enumerate(measurements):
+            interval = window.interval_for(measurement.begin_ms, measurement.end_ms, good=not measurement.bad)
+            # A good response proves nothing if its request was sent before the fault. A slow response may have
+            # arrived at the very beginning of its second.
+            answered_ms = measurement.begin_ms if measurement.slowest_ms > 1000 else measurement.end_ms
+            sent_ms = answered_ms - measurement.slowest_ms
+            if interval and (measurement.bad or sent_ms >= interval[0]):
+                self._get_or_create_objectives(by_window, window, vantage)[index].observe(measurement, interval)
+            elif measurement.bad:
+                # Errors in the second in which the fault began count for the fault, with a prorated total.
+                second_end_ms = measurement.begin_ms + 1000
+                if interval := window.interval_for(min(measurement.end_ms, second_end_ms) - 1, 0, good=False):
+                    prorated_total = round(measurement.total * (second_end_ms - interval[0]) / 1000)
+                    prorated = measurement._replace(total=max(measurement.bad, prorated_total), carried_over=0)
+                    self._get_or_create_objectives(by_window, window, vantage)[index].observe_partial(prorated)
+
+    def _get_or_create_objectives(
+        self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: str
+    ) -> list[Objective]:
+        key = (window.key, vantage)
+        return by_window.get(key) or by_window.setdefault(key, self._objectives_with_baseline(vantage))
+
+    def _update_health(self, vantage: str, measurements: tuple[Measurement, ...]) -> None:
+        if measurements[0].begin_ms >= self._phase_start_ms:
+            if vantage not in self._health:
+                self._health[vantage] = self._objectives_with_baseline(vantage)
+            for objective, measurement in zip(self._health[vantage], measurements, strict=True):
+                objective.observe(measurement)
+
+    def _objectives_with_baseline(self, vantage: str) -> list[Objective]:
+        """Return new objectives. Once the first fault has begun, they are given the baseline."""
+        objectives = self._new_objectives()
+        if self._first_fault_ms < MAX_INT64:
+            candidates = self._baseline.get(vantage, ())
+            baseline = [measurements for measurements in candidates if measurements[0].begin_ms < self._first_fault_ms]
+            for index, objective in enumerate(objectives):
+                objective.set_baseline([measurements[index] for measurements in baseline])
+        return objectives
+
+
+class PolledSeries(ProbeSeries):
+    """The series of a probe that nodes run periodically, one request at a time."""
+
+    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
+        super().__init__(probe, new_objectives)
+        self._buffered: list[tuple[str, Measurement]] = []
+        self._last_value_ms = 0
+        """The time of the sample with `last_value`. A new leader may receive older samples after newer ones."""
+        self._last_report_ms: dict[str, int] = {}
+        self._not_run_streaks: dict[str, tuple[int, ProbeFailure | None]] = {}
+        """For each node, how many times in a row the probe could not be run, and the latest cause."""
+        self._last_assigned_ms = 0
+        """The last time at which any node was assigned to the probe."""
+        self._slow_response_ms = int(probe.expect.get("belowMs") or 1000 * probe.timeout_seconds)
+
+    def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
+        total, bad = sample.counts[0]
+        self.total += total
+        self.bad += bad
+        if total:
+            self._not_run_streaks[node] = (0, None)
+        else:
+            self.not_run += 1
+            streak, _ = self._not_run_streaks.get(node, (0, None))
+            self._not_run_streaks[node] = (streak + 1, sample.failure)
+        if sample.value is not None and sample.at_ms >= self._last_value_ms:
+            self.last_value = sample.value
+            self._last_value_ms = sample.at_ms
+        self._last_report_ms[node] = now_ms
+        # An immediate error must not count as a fast response.
+        if total and (not bad or sample.duration_ms >= self._slow_response_ms):
+            self.response_times.append((sample.at_ms, sample.duration_ms))
+        failure = sample.failure if bad else None
+        vantage = "" if self.probe.asked_by is SourcePolicy.ONE else node
+        self._buffered.append(
+            (vantage, Measurement(sample.at_ms, sample.at_ms + sample.duration_ms, total, bad, failure))
+        )
+
+    def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
+        buffered = self._buffered
+        self._buffered = []
+        for vantage, measurement in buffered:
+            self._record(vantage, (measurement,), windows)
+
+    def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
+        probe = self.probe
+        timeout_seconds = _FAILOVER_SECONDS + probe.failure_threshold * probe.interval_seconds + probe.timeout_seconds
+        if nodes or not self._last_assigned_ms:
+            self._last_assigned_ms = now_ms
+        if now_ms - self._last_assigned_ms > 1000 * timeout_seconds:
+            return NoNodeCanProbe(probe.name)
+        # The timeout of a node that is newly assigned, or assigned again, starts now.
+        self._last_report_ms = {node: self._last_report_ms.get(node, now_ms) for node in nodes}
+        for node in nodes:
+            streak, failure = self._not_run_streaks.get(node, (0, None))
+            if streak >= probe.failure_threshold:
+                return ProbeCouldNotRun(probe.name, node, streak, failure)
+            silent_seconds = (now_ms - max(self._last_report_ms[node], self._phase_start_ms)) / 1000
+            if silent_seconds > timeout_seconds:
+                return ProbeNotReported(probe.name, node, silent_seconds)
+        return None
+
+
+class TrafficSeries(ProbeSeries):
+    """The series of a traffic probe. The samples of all nodes are summed per second and processed in order.
+
+    A request is counted once, when it ends. If it was sent under a fault and fails afterward, it counts for that fault.
+
+    A second is *stalled* if requests only waited or piled up in it. The responses that follow decide whether it was an
+    outage: if the clients eventually gave up, they were not served from the first stalled second on.
+    """
+
+    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
+        super().__init__(probe, new_objectives)
+        self._unprocessed: dict[int, ProbeSample] = {}
+        """The sum of the samples of all nodes, for each second that is not processed yet."""
+        self._stalled_seconds: list[int] = []
+        self._last_processed_second = 0
+        self._last_traffic_ms = 0
+        self._first_sample_ms = 0
+        self._stragglers = StragglerTracker()
+        self._slowest_response_ms = 0
+
+    def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
+        self._first_sample_ms = self._first_sample_ms or now_ms
+        second = max(sample.at_ms // 1000, self._last_processed_second + 1)
+        earlier = self._unprocessed.get(second)
+        self._unprocessed[second] = sample if earlier is None else _merge_samples(earlier, sample)
+        total, bad = max(sample.counts)
+        self.total += total
+        self.bad += bad
+
+    def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
+        if now_ms - self._first_sample_ms < _AGGREGATION_DELAY_MS:
+            # Otherwise the backlog of the first node to report would be processed without that of the others.
+            return
+        complete_until_ms = max(now_ms - _AGGREGATION_DELAY_MS, until_ms + 999)
+        for second in sorted(second for second in self._unprocessed if 1000 * second <= complete_until_ms):
+            self._process_second(second, self._unprocessed.pop(second), windows)
+        if not until_ms:
+            return
+        # A stall counts as an outage once it is longer than both the tolerated outage and any response so far.
+        stall_limit_ms = max(self._slowest_response_ms, 1000 * self.probe.hiccup_seconds)
+        if now_ms - until_ms >= _STALL_WAIT_MS and len(self._stalled_seconds) * 1000 > stall_limit_ms:
+            self._resolve_stalled_seconds((_FAILED_REQUEST,) * len(self._new_objectives()), windows)
+        if now_ms - until_ms >= _STRAGGLER_TIMEOUT_MS:
+            for window in windows:
+                if window.end_ms == until_ms and (abandoned := self._stragglers.give_up(window)):
+                    failures = Measurement(
+                        until_ms, now_ms, abandoned, abandoned, failed=abandoned, carried_over=abandoned
+                    )
+                    for objective in self._get_or_create_objectives(self._by_window, window, ""):
+                        objective.observe_partial(failures)
+
+    def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
+        if (
+            now_ms - max(self._last_traffic_ms, self._first_sample_ms, self._phase_start_ms)
+        ) / 1000 < _NO_TRAFFIC_SECONDS or not self._first_sample_ms:
+            return None
+        return NoTrafficToObserve(
+            self.probe.name, _NO_TRAFFIC_SECONDS, from_load=bool(self.probe.parameters.get("load"))
+        )
+
+    def awaits_responses(self, now_ms: int, window: FaultWindow) -> bool:
+        return self._stragglers.has_stragglers(window) or (
+            bool(self._stalled_seconds) and now_ms - window.end_ms < _STALL_WAIT_MS
+        )
+
+    def status(self, now_ms: int) -> SloStatus:
+        status = super().status(now_ms)
+        if self._stalled_seconds and status.holds is not False:
+            return SloStatus(None, RequestsHanging(self.probe.name, len(self._stalled_seconds)))
+        if status.holds and self._has_unprocessed_errors():
+            return SloStatus(None, LatestRequestsFailed(self.probe.name))
+        return status
+
+    def _has_unprocessed_errors(self) -> bool:
+        """Return whether a second that is not processed yet already exceeds the share that an objective allows."""
+        return any(
+            bad > objective.allowed_share * total
+            for sample in self._unprocessed.values()
+            for objective, (total, bad) in zip(self.health_objectives, sample.counts, strict=False)
+        )
+
+    def _process_second(self, second: int, sample: ProbeSample, windows: Sequence[FaultWindow]) -> None:
+        """Convert the sample of one second into measurements, or postpone it if the second is stalled."""
+        self._last_processed_second = second
+        carried_over = self._stragglers.pending.requests
+        begin_ms = 1000 * (second - 1)
+        end_ms = 1000 * second
+        for window, ended, max_bad in self._stragglers.observe(end_ms, sample, windows):
+            failed = min(sample.failed, max_bad)
+            for objective, (_, bad) in zip(
+                self._get_or_create_objectives(self._by_window, window, ""), sample.counts, strict=True
+            ):
+                objective.observe_partial(
+                    Measurement(begin_ms, end_ms, ended, min(bad, max_bad), failed=failed, carried_over=ended)
+                )
+
+        completed, _ = sample.counts[0]
+        has_errors = any(bad for _, bad in sample.counts)
+        is_piling_up = sample.waiting.requests > 2 * carried_over + completed and not has_errors
+        if sample.is_stalled or is_piling_up:
+            self._stalled_seconds.append(second)
+            self._last_traffic_ms = end_ms
+            return
+
+        measurements = tuple(
+            Measurement(
+                begin_ms,
+                end_ms,
+                total,
+                bad,
+                failed=sample.failed,
+                slowest_ms=sample.duration_ms,
+                carried_over=carried_over,
+            )
+            for total, bad in sample.counts
+        )
+        if completed:
+            self._last_traffic_ms = end_ms
+            outcomes = measurements
+            stall_ms = 1000 * len(self._stalled_seconds)
+            if sample.duration_ms < stall_ms / 2:
+                # Responses this fast belong to new requests. The stalled ones have failed or are still waiting.
+                stalled_outcome = _FAILED_REQUEST if sample.failed else _NO_REQUEST
+                outcomes = tuple(stalled_outcome if outcome.is_served else outcome for outcome in measurements)
+            self._resolve_stalled_seconds(outcomes, windows)
+            self._slowest_response_ms = max(self._slowest_response_ms, sample.duration_ms)
+        self._record("", measurements, windows)
+
+    def _resolve_stalled_seconds(self, outcomes: tuple[Measurement, ...], windows: Sequence[FaultWindow]) -> None:
+        """Record the stalled seconds as served or not, according to how their requests ended for each objective."""
+        stalled_seconds = self._stalled_seconds
+        self._stalled_seconds = []
+        first = outcomes[0]
+        for second in stalled_seconds:
+            begin_ms = 1000 * (second - 1)
+            end_ms = 1000 * second
+            bad = Measurement(begin_ms, end_ms, total=1, bad=1, is_pending=True)
+            good = Measurement(
+                begin_ms, max(end_ms, first.end_ms), min(1, first.total), slowest_ms=first.slowest_ms, is_pending=True
+            )
+            self._record("", tuple(good if outcome.is_served else bad for outcome in outcomes), windows)
+
+
+def _merge_samples(first: ProbeSample, second: ProbeSample) -> ProbeSample:
+    """Return the sum of two samples that different nodes took at the same time."""
+    pairs = zip(first.counts, second.counts, strict=False)
+    return ProbeSample(
+        first.at_ms,
+        tuple((total + other_total, bad + other_bad) for (total, bad), (other_total, other_bad) in pairs),
+        duration_ms=max(first.duration_ms, second.duration_ms),
+        waiting=first.waiting.plus(second.waiting),
+        failed=first.failed + second.failed,
+    )
+
+
+def series_for(probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> ProbeSeries:
+    """Return an empty series of the kind that the probe needs."""
+    if probe.type == traffic.PROBE.type:
+        return TrafficSeries(probe, new_objectives)
+    return PolledSeries(probe, new_objectives)

@@ -1,0 +1,170 @@
+"""Decide whether a service recovered in time after the last fault.
+
+A service has recovered if all probes are healthy again within `recoverWithinSeconds`, and remain healthy for
+`CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from raftchaos.core.evaluation.probe_series import ProbeSeries
+from raftchaos.core.evaluation.slo import SloStatus
+from raftchaos.core.evaluation.window_stats import MIN_HEALTHY_STREAK
+from raftchaos.core.evaluation.windows import FaultWindow, window_since
+from raftchaos.model.reasons.steady_state import (
+    AfterOneShotFault,
+    Confounded,
+    FirstSeenHealthyLate,
+    NotRecovered,
+    PeriodicOutage,
+    RecoveredLate,
+    RecoveryFinding,
+    RecoveryUnknown,
+    TargetNotBack,
+)
+from raftchaos.model.runs import Run, Survival
+from raftchaos.model.tasks import Task
+
+CONFIRMATION_SECONDS: Final = 10.0
+"""The time for which a service is still observed after it has recovered.
+
+Connection pools and load balancers often fail once more, when they reuse a connection or a server that they had given
+up.
+"""
+
+_MAX_SAMPLING_SECONDS: Final = 180.0
+"""The longest wait for further samples while they may still change the result."""
+_RUN_DURATION_TOLERANCE_MS: Final = 400
+"""The time by which a run may appear shorter in the log than it was."""
+
+
+class Recovery(NamedTuple):
+    """The result of evaluating the time after the faults."""
+
+    is_decided: bool
+    """False while the service has to be observed for longer."""
+    breach: RecoveryFinding | None = None
+    """The evidence that the service did not recover in time."""
+    inconclusive: RecoveryFinding | Confounded | None = None
+    """The reason why the result is inconclusive."""
+    recovered_ms: int | None = None
+    """The time from the end of the faults to the recovery, if the service recovered in time."""
+    breach_interval: tuple[int, int] = (0, 0)
+    """The start and end of the period on which the breach rests."""
+    periodic_outage: PeriodicOutage | None = None
+    """The evidence that the service also fails without faults."""
+
+
+def evaluate_recovery(now_ms: int, task: Task, off_ms: int, statuses: list[SloStatus]) -> Recovery:
+    """Return whether the service recovered in time and has stayed healthy for long enough.
+
+    Args:
+        now_ms: The current time.
+        task: The task.
+        off_ms: The time at which the last fault ended.
+        statuses: The current status of each probe that applies after the faults.
+    """
+    limit_seconds = task.orchestration.recover_within_seconds
+    if not statuses:
+        return Recovery(is_decided=True)
+    unmet = [status for status in statuses if not status.holds]
+    late = [status for status in statuses if status.last_unhealthy_ms - off_ms > limit_seconds * 1000]
+    if unmet:
+        breached = [status for status in unmet if status.holds is False and status in late]
+        worst = breached[0] if breached else unmet[0]
+        grace_seconds = slowest_probe_seconds(task) if breached else decision_timeout_seconds(task, unmet)
+        if now_ms - off_ms <= (limit_seconds + CONFIRMATION_SECONDS + grace_seconds) * 1000:
+            return Recovery(is_decided=False)
+        assert worst.observation is not None  # Only a status that holds has none.
+        if breached:
+            return Recovery(
+                is_decided=True,
+                breach=NotRecovered(limit_seconds, worst.observation),
+                breach_interval=worst.breach_interval,
+            )
+        return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst.observation))
+
+    recovered_ms = max([off_ms, *(status.healthy_since_ms for status in statuses)]) - off_ms
+    if now_ms - off_ms - recovered_ms < CONFIRMATION_SECONDS * 1000:
+        return Recovery(is_decided=False)
+    if late:
+        finding = RecoveredLate(recovered_ms, limit_seconds)
+        return Recovery(is_decided=True, breach=finding, breach_interval=(off_ms, off_ms + recovered_ms))
+    if recovered_ms >= limit_seconds * 1000:
+        return Recovery(is_decided=True, inconclusive=FirstSeenHealthyLate(recovered_ms, limit_seconds))
+    # Only probes that were ever unhealthy contribute to the reported recovery time.
+    healthy_since_ms = max([off_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)])
+    return Recovery(is_decided=True, recovered_ms=healthy_since_ms - off_ms)
+
+
+def evaluate_one_shot_recovery(
+    now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeSeries], window: FaultWindow
+) -> Recovery | None:
+    """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
+
+    The check applies if the last fault of the runs was a one-shot fault. An outage in `window` is then attributed to
+    that fault, however soon the service recovered.
+    """
+    steps = task.orchestration.steps
+    # Among parallel steps, a one-shot fault counts as the last one for as long as its effects may appear.
+    aftereffect_ms = 1000 * CONFIRMATION_SECONDS if task.orchestration.steps_in_parallel else 0
+
+    def effect_end_ms(run: Run) -> float:
+        return run.ended_ms if steps[run.id.step].runs_full_duration else run.ended_ms + aftereffect_ms
+
+    last_run = max(runs, key=effect_end_ms, default=None)
+    if last_run is None or steps[last_run.id.step].runs_full_duration or last_run.survival is Survival.BROKE:
+        return None
+    step_name = steps[last_run.id.step].name
+    objectives = [objective for series in probe_series for objective in series.objectives_in(window)]
+    overlaps_later_step = any(
+        run.ended_ms > last_run.ended_ms and steps[run.id.step].runs_full_duration for run in runs
+    )
+    for objective in objectives:
+        outage = objective.outage_breach(now_ms)
+        if outage and overlaps_later_step:
+            return Recovery(
+                is_decided=True, inconclusive=AfterOneShotFault(step_name, outage, overlaps_later_step=True)
+            )
+        if outage:
+            return Recovery(
+                is_decided=True,
+                breach=AfterOneShotFault(step_name, outage),
+                breach_interval=objective.breach_interval(now_ms),
+            )
+
+    if task.judged.unknown:
+        # The task is already inconclusive, and later steps may still prove a breach.
+        return None
+    for objective in objectives:
+        if possible_outage := objective.possible_outage_breach(now_ms):
+            return Recovery(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
+
+    # If the run timed out before its target was back, the fault may have lasted until the last bad request.
+    last_bad_ms = max((objective.stats.last_bad_ms for objective in objectives), default=0)
+    timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _RUN_DURATION_TOLERANCE_MS
+    if timed_out and last_bad_ms >= last_run.ended_ms:
+        extended_window = window_since(last_run.active_ms, last_bad_ms + 1)
+        replayed = [objective for series in probe_series for objective in series.replay(extended_window)]
+        for objective in replayed:
+            if errors := objective.possible_error_breach():
+                return Recovery(is_decided=True, inconclusive=TargetNotBack(step_name, errors))
+    return None
+
+
+def decision_timeout_seconds(task: Task, statuses: Iterable[SloStatus]) -> float:
+    """Return how long to wait for undecided statuses before the result counts as inconclusive."""
+    return (
+        _MAX_SAMPLING_SECONDS if any(status.needs_more_samples for status in statuses) else slowest_probe_seconds(task)
+    )
+
+
+def slowest_probe_seconds(task: Task) -> float:
+    """Return the time that the slowest probe needs to determine its status, even if the service never responds."""
+    durations = (
+        max(MIN_HEALTHY_STREAK, probe.success_threshold) * probe.interval_seconds + 2 * probe.timeout_seconds
+        for probe in task.orchestration.steady_state
+    )
+    return max(durations, default=0.0)

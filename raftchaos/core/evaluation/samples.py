@@ -1,0 +1,91 @@
+"""Samples: the results of probes that nodes send to the leader, and the messages that carry them.
+
+The leader evaluates the samples in `raftchaos.core.evaluation.evaluator`.
+"""
+
+from __future__ import annotations
+
+from raftchaos.core.stats.traffic_bucket import HUNG_AFTER_SECONDS, PendingRequests
+from raftchaos.core.stats.write_audit import WriteAuditStatus
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.records.record import Count, Finite, PeerMessage, Record
+
+_NO_PENDING_REQUESTS = PendingRequests()
+
+
+class ProbeSource(Record, frozen=True, array_like=True, tag="probe"):
+    """The probe with this index in the steady state of a task."""
+
+    index: Count
+
+
+class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
+    """The data that a node collects for the assertion with this index.
+
+    `raftchaos.core.evaluation.assertions` describes the meaning of the counts.
+    """
+
+    index: Count
+
+
+class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
+    """All requests of the loads of a task or, without a task, all requests through the proxies of a node."""
+
+
+SampleSource = ProbeSource | AssertionSource | ClientTrafficSource
+
+
+class ProbeSample(Record, frozen=True, array_like=True):
+    """The result of one execution of a probe, or of one second of traffic."""
+
+    at_ms: Count
+    """The time at which the probe started or the second ended, by the clock of the log."""
+    counts: tuple[tuple[Count, Count], ...]
+    """One pair (total, bad) for each objective of the probe.
+
+    A single execution has (1, 0) if it passed, (1, 1) if it failed, and (0, 0) if it could not be run. A sample of all
+    traffic through a node's proxies may have a second pair: (connections that clients kept open, 0).
+    """
+    failure: ProbeFailure | None = None
+    """Why the probe failed or could not be run; None if it passed."""
+    value: Finite | None = None
+    """The numeric value of the probe's response, which conditions can refer to."""
+    duration_ms: Count = 0
+    """The response time. For traffic, the longest response time in the second."""
+    waiting: PendingRequests = _NO_PENDING_REQUESTS
+    """For traffic, the requests that were still pending at the end of the second."""
+    failed: Count = 0
+    """For traffic, the number of failed requests, regardless of the objectives."""
+    write_audit: WriteAuditStatus | None = None
+    """For the write audit of a load, its current status."""
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether no request ended in this second of traffic, although one had waited for at least a second."""
+        return not self.counts[0][0] and self.waiting.oldest >= HUNG_AFTER_SECONDS
+
+
+class TaskSample(Record, frozen=True, array_like=True):
+    """A sample together with the task and the source that it belongs to."""
+
+    task: str
+    """The ID of the task, or an empty string for the traffic through a node's proxies."""
+    source: SampleSource
+    sample: ProbeSample
+
+
+class SampleBatch(PeerMessage, frozen=True):
+    """The message in which a node sends samples to the leader."""
+
+    incarnation: Count
+    first: Count
+    """The sequence number of the first sample. Numbering restarts at 1 whenever the peer starts."""
+    readings: tuple[TaskSample, ...]
+
+
+class SampleAck(PeerMessage, frozen=True):
+    """The acknowledgment that the leader of a term has a node's samples up to the sequence number `last`."""
+
+    term: Count
+    incarnation: Count
+    last: Count

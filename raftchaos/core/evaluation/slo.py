@@ -1,0 +1,548 @@
+"""Service level objectives (SLOs): the rules that decide whether a probe's results in a window are acceptable.
+
+An objective allows a share of bad requests and one outage or burst of errors of limited length. The result for a window
+has three values, and uncertainty counts against the verdict that would claim something:
+
+`Objective.breach` interprets the measurements in the service's favor, and reports only what is statistically
+significant.
+
+`Objective.inconclusive_reason` interprets them against the service, and reports whatever prevents a pass.
+
+The objective is met only if both return None. The statistics come from `raftchaos.core.evaluation.window_stats`, and the tests
+from `raftchaos.core.evaluation.sequential_test`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import ceil
+from typing import Final, NamedTuple
+
+from raftchaos.core.evaluation.sequential_test import (
+    ALPHA,
+    FULL_WEIGHT_REQUESTS,
+    SequentialBreachTest,
+    binomial_tail_bound,
+)
+from raftchaos.core.evaluation.traffic import TrafficProbe
+from raftchaos.core.evaluation.window_stats import (
+    MIN_HEALTHY_STREAK,
+    UNBOUNDED_INTERVAL,
+    Measurement,
+    Outage,
+    WindowStats,
+)
+from raftchaos.model.probes.base import DEFAULT_ERROR_SHARE
+from raftchaos.model.reasons.observations import (
+    AnswersMissing,
+    ErrorCount,
+    FailedRequests,
+    LowThroughput,
+    NoAnswerInTime,
+    NoGoodAnswer,
+    Observation,
+    OutageMaybeTooLong,
+    OutageTooLong,
+    SeenTooBriefly,
+    SlowRequests,
+    TooFewGoodAnswers,
+    TooManyErrors,
+    WrongAnswers,
+)
+from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.records.record import MAX_INT64
+
+_MIN_COVERAGE: Final = 0.5
+"""The share of a window in which the service must have been observed to serve requests."""
+_BURST_END_STREAK: Final = 2
+"""The number of consecutive good measurements that show that a burst has ended."""
+_DELIVERY_DELAY_MS: Final = 3_000
+"""The time that a sample may take to reach the leader."""
+_LATENCY_JITTER_MS: Final = 1_000
+"""The time by which a response may be slower than usual without indicating that the service stalled."""
+_HANDOVER_GAP_MS: Final = 5_000
+"""The time, beyond the tolerated outage, for which samples may be missing when another node takes over a probe."""
+
+_ALPHA_RELAXATION: Final = 3
+"""The factor on alpha in the final tests. It is affordable because few errors remain without the worst burst."""
+_BASELINE_P_VALUE: Final = 0.05
+"""The significance level at which the baseline must have had fewer errors than the window."""
+
+_RECOVERED_P_VALUE: Final = 0.001
+"""A healthy streak with a p-value below this proves that the service has recovered."""
+_MAYBE_RECOVERED_P_VALUE: Final = 0.1
+"""A healthy streak with a p-value of at most this suggests a recovery, so no breach is reported."""
+_HALF_DOWN_P_VALUE: Final = 0.05
+"""The accepted probability that a service appears healthy although half of it is down."""
+_MIN_HEALTHY_STREAK_MS: Final = 7_000
+"""The duration of the healthy streak that a healthy service needs. A shorter one could miss that half of it is down."""
+_CONCLUSIVE_MEASUREMENTS: Final = 100
+"""The number of measurements that suffices to decide whether intermittent failures have stopped."""
+
+_MAX_TRAFFIC_COVERAGE_MS: Final = 10_000
+"""The longest time that one second of traffic covers if no further requests follow."""
+_THROUGHPUT_HEADROOM: Final = 0.1
+"""The relative margin above the minimum throughput that still counts, and so can make up for a slow second."""
+_THROUGHPUT_BLOCK_SECONDS: Final = 5
+"""The number of seconds over which throughput is summed, because sparse requests arrive unevenly."""
+_MIN_OUTAGE_MEASUREMENTS: Final = 2
+"""The fewest failed measurements in an outage that is a breach. A single late response is not enough."""
+
+
+class SloStatus(NamedTuple):
+    """Whether a service currently meets an objective."""
+
+    holds: bool | None
+    """Whether the objective is met, or None if that is not decided yet."""
+    observation: Observation | None = None
+    """The reason why the objective is not met or not decided. None if it is met."""
+    is_measurable: bool = True
+    """False if the objective is not met only because it could not be measured."""
+    healthy_since_ms: int = 0
+    """The time since which the objective is known to be met."""
+    last_unhealthy_ms: int = 0
+    """The last time at which the objective was observed not to be met, or 0 if that never happened."""
+    breach_interval: tuple[int, int] = (0, 0)
+    """If the objective is not met, the start and end of the period on which that conclusion rests."""
+    needs_more_samples: bool = False
+    """Whether further samples may still change the result."""
+
+
+class Objective:
+    """An objective of a probe, evaluated over the measurements of one window."""
+
+    _early_breach_measurements = 2
+    """The number of consecutive failed measurements that can prove a breach before the window has ended."""
+    _outage_margin_ms = 1
+    """The margin by which an outage must exceed the tolerated length to be a breach."""
+    _staleness_ms = MAX_INT64
+    """The age at which the last measurement no longer describes the present."""
+    _longest_stall_ms = 0
+    """The most by which a response was slower than the slowest one of the baseline, less the jitter."""
+    _baseline_latency_ms = 0
+    """The longest response time in the baseline."""
+
+    def __init__(
+        self,
+        probe: ResolvedProbe,
+        allowed_share: float,
+        max_coverage_ms: int,
+        alpha: float = ALPHA,
+        timeout_ms: int = 0,
+    ) -> None:
+        """Start with no measurements.
+
+        Args:
+            probe: The probe that the objective belongs to.
+            allowed_share: The share of requests that may be bad.
+            max_coverage_ms: The longest time that one measurement covers, not including `timeout_ms`.
+            alpha: The accepted probability of reporting a breach although the objective is met.
+            timeout_ms: The timeout of the probe.
+        """
+        self._probe_name = probe.name
+        self.allowed_share = allowed_share
+        self._alpha = alpha
+        self.tolerated_outage_ms = 1000 * probe.hiccup_seconds
+        self._min_streak = max(MIN_HEALTHY_STREAK, probe.success_threshold)
+        self.stats = WindowStats(allowed_share, max_coverage_ms + timeout_ms, self.tolerated_outage_ms, timeout_ms)
+        self._baseline_counts = (0.0, 0.0)
+        """The (total, bad) requests of the baseline."""
+        self._faults_started = False
+
+    def set_baseline(self, baseline: Sequence[Measurement]) -> None:
+        """Record that the faults have begun, and the measurements that preceded them."""
+        self._faults_started = True
+        completed = [measurement for measurement in baseline if not measurement.is_pending]
+        total = sum(measurement.total for measurement in completed)
+        bad = sum(measurement.bad for measurement in completed)
+        self._baseline_counts = (total, bad)
+
+    def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
+        """Record the next measurement, which began in `interval`."""
+        self.stats.observe(measurement, interval)
+
+    def observe_partial(self, measurement: Measurement) -> None:
+        """Count requests that lie only partly within the window.
+
+        If any of them is bad, the preceding good measurement no longer covers any time.
+        """
+        self.stats.add_counts(measurement)
+        if measurement.bad:
+            self.stats.last_begin_ms = 0
+
+    @property
+    def reported_stats(self) -> WindowStats:
+        """The statistics that are shown to the user."""
+        return self.stats
+
+    # ---- Breaches
+
+    def breach(self, until_ms: int, *, has_ended: bool) -> Observation | None:
+        """Return the evidence that the objective is certainly breached, or None.
+
+        Args:
+            until_ms: The time of the evaluation.
+            has_ended: Whether the window has ended, so that tests for a fixed sample size may be used.
+        """
+        if outage := self.outage_breach(until_ms, has_ended=has_ended):
+            return outage
+        return self._too_many_errors() if self._are_errors_significant(has_ended=has_ended) else None
+
+    def outage_breach(self, until_ms: int, *, has_ended: bool = True) -> Observation | None:
+        """Return the evidence that an outage was certainly longer than tolerated, or None."""
+        outage = self.stats.longest_outage(until_ms)
+        if self._is_outage_significant(outage, has_ended=has_ended):
+            return OutageTooLong(self._error_count(), outage.estimated_ms)
+        return None
+
+    def breach_interval(self, until_ms: int) -> tuple[int, int]:
+        """Return the start and end of the period in which the breach arose. A start of 0 means the window's start.
+
+        For an outage, the period ends when the outage exceeded the tolerated length. Otherwise it is the whole window.
+        """
+        outage = self.stats.longest_outage(until_ms)
+        if outage.min_ms <= self.tolerated_outage_ms:
+            return 0, until_ms
+        start_ms = 0 if self.stats.first_served_after_ms is None else outage.last_served_ms
+        return start_ms, outage.first_failure_ms + self.tolerated_outage_ms
+
+    def _is_outage_significant(self, outage: Outage, *, has_ended: bool) -> bool:
+        """Return whether an outage exceeded the tolerated length and cannot be explained by random errors."""
+        min_measurements = _MIN_OUTAGE_MEASUREMENTS if has_ended else self._early_breach_measurements
+        if outage.measurements < min_measurements or outage.min_ms < self.tolerated_outage_ms + self._outage_margin_ms:
+            return False
+        # An outage can begin at any measurement, so each position gets a fraction of alpha (a union bound). While the
+        # number of measurements is still unknown, the fractions are 1/n², whose sum is finite.
+        alpha_fraction = (
+            _ALPHA_RELAXATION * outage.measurements / self.stats.measurements
+            if has_ended
+            else (1 + self.stats.total) ** -2
+        )
+        baseline_total, baseline_bad = self._baseline_counts
+        baseline_rate = (baseline_bad + 0.5) / (baseline_total + 1)  # The Krichevsky-Trofimov estimator.
+        return (
+            binomial_tail_bound(min(self.allowed_share, baseline_rate), outage.total, outage.bad)
+            < self._alpha * alpha_fraction
+        )
+
+    def _are_errors_significant(self, *, has_ended: bool) -> bool:
+        """Return whether the errors outside the worst burst significantly exceed the objective and the baseline."""
+        total, bad = self._counts_without(self.stats.widest_burst)
+        baseline_total, baseline_bad = self._baseline_counts
+        if not has_ended or binomial_tail_bound(self.allowed_share, total, bad) >= _ALPHA_RELAXATION * self._alpha:
+            return False
+        # Test whether the baseline had more good requests than the window's error rate would explain.
+        return (
+            not baseline_bad
+            or binomial_tail_bound(1 - bad / total, baseline_total, baseline_total - baseline_bad) < _BASELINE_P_VALUE
+        )
+
+    # ---- Inconclusive results
+
+    def inconclusive_reason(self, until_ms: int, window_ms: int, *, is_one_shot: bool) -> Observation | None:
+        """Return why the objective is not certain to have been met, or None if it is certain.
+
+        Args:
+            until_ms: The time of the evaluation.
+            window_ms: The length of the window.
+            is_one_shot: Whether the window follows a one-shot fault. The service may then be unobserved for as long
+                as it may be down.
+        """
+        stats = self.stats
+        if stats.first_served_after_ms is None:
+            return NoGoodAnswer(self._error_count()) if stats.measurements else NoAnswerInTime(self._probe_name)
+
+        covered_ms = stats.covered_ms(until_ms)
+        bad_share = stats.bad / max(stats.total, 1)
+        # The time taken up by errors that the objective allows does not have to be covered.
+        required_coverage = _MIN_COVERAGE * (1 - bad_share if bad_share <= self.allowed_share else 1)
+        excused_ms = self.tolerated_outage_ms if is_one_shot else 0
+        if covered_ms < required_coverage * window_ms and window_ms - covered_ms >= excused_ms:
+            return self.possible_outage_breach(until_ms, is_one_shot=False) or SeenTooBriefly(
+                self._probe_name, covered_ms, window_ms
+            )
+
+        # If the baseline was lost with the node that probed, the usual spacing of the measurements is unknown.
+        baseline_is_lost = not self._baseline_counts[0]
+        gap_ms = stats.longest_gap_ms
+        if not gap_ms and baseline_is_lost and stats.initial_gap_ms > _DELIVERY_DELAY_MS:
+            gap_ms = stats.initial_gap_ms
+        if gap_ms and (stats.bad or (baseline_is_lost and gap_ms > self.tolerated_outage_ms + _HANDOVER_GAP_MS)):
+            return AnswersMissing(self._probe_name, gap_ms, self._error_count() if stats.bad else None)
+
+        # In a short window, the length of a burst is known only if good measurements followed it.
+        burst_has_ended = window_ms > self.tolerated_outage_ms or stats.streak_length >= _BURST_END_STREAK
+        possible_outage = self.possible_outage_breach(until_ms, is_one_shot=is_one_shot)
+        return possible_outage or self.possible_error_breach(burst_has_ended=burst_has_ended)
+
+    def possible_error_breach(self, *, burst_has_ended: bool = True) -> Observation | None:
+        """Return the evidence that the share of bad requests may be too high, or None.
+
+        The worst burst is disregarded if it has ended and the window has several good requests.
+        """
+        total = self.stats.total
+        bad = self.stats.bad
+        if burst_has_ended and total - bad > _BURST_END_STREAK:
+            total, bad = self._counts_without(self.stats.worst_burst)
+        return None if self._is_within_share(total, bad) else self._too_many_errors()
+
+    def possible_outage_breach(self, until_ms: int, *, is_one_shot: bool = True) -> Observation | None:
+        """Return the evidence that an outage may have been longer than tolerated, or None.
+
+        After a one-shot fault the outage is the only evidence, so the whole time between two good responses counts.
+        """
+        outage = self.stats.longest_outage(until_ms)
+        upper_bound_ms = max(
+            self.stats.max_outage_ms(until_ms), self.stats.longest_hidden_outage_ms, self._longest_stall_ms
+        )
+        outage_ms = upper_bound_ms if is_one_shot else max(outage.estimated_ms, self.stats.longest_hidden_outage_ms)
+        if outage_ms <= self.tolerated_outage_ms:
+            return None
+        return OutageMaybeTooLong(self._probe_name, outage.min_ms, upper_bound_ms, self.tolerated_outage_ms)
+
+    # ---- Current health
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the last measurement was not served."""
+        return self.stats.current_outage(0).measurements > 0
+
+    def looks_breached(self, now_ms: int) -> bool:
+        """Return whether the raw numbers exceed the objective, whether or not that is significant."""
+        stats = self.stats
+        return stats.longest_outage(now_ms).estimated_ms > self.tolerated_outage_ms or stats.bad > max(
+            1, self.allowed_share * stats.total
+        )
+
+    def status(self, now_ms: int) -> SloStatus:
+        """Return whether the service is healthy now."""
+        stats = self.stats
+        is_serving = (
+            now_ms - stats.last_begin_ms <= self._staleness_ms and not stats.current_outage(now_ms).measurements
+        )
+        is_within_share = (
+            self._is_within_share(stats.total, stats.bad)
+            if self._faults_started
+            else stats.bad <= self.allowed_share * stats.total
+        )
+        has_long_streak = (
+            stats.streak_length >= self._min_streak
+            and now_ms - stats.streak_start_ms >= _MIN_HEALTHY_STREAK_MS
+            and stats.streak_probability(failure_rate=0.5) < _HALF_DOWN_P_VALUE
+        )
+        if (
+            is_serving
+            and has_long_streak
+            and (is_within_share or (stats.streak_p_value < _RECOVERED_P_VALUE and stats.streak_meets_objective))
+        ):
+            had_significant_errors = binomial_tail_bound(self.allowed_share, *stats.counts_before_streak) < self._alpha
+            if had_significant_errors or stats.longest_outage(now_ms).min_ms > self.tolerated_outage_ms:
+                return SloStatus(
+                    True,
+                    healthy_since_ms=max(stats.streak_start_ms, stats.recovered_at_ms),
+                    last_unhealthy_ms=stats.last_unhealthy_ms,
+                )
+            return SloStatus(True, healthy_since_ms=stats.recovered_at_ms)
+
+        needs_more_samples = stats.measurements < _CONCLUSIVE_MEASUREMENTS
+        if stats.streak_p_value > _MAYBE_RECOVERED_P_VALUE and (breach := self.breach(now_ms, has_ended=True)):
+            return SloStatus(
+                False,
+                breach,
+                last_unhealthy_ms=stats.last_unhealthy_ms,
+                breach_interval=self.breach_interval(now_ms),
+                needs_more_samples=needs_more_samples,
+            )
+        if stats.bad > 1 or (stats.bad and has_long_streak):
+            return SloStatus(None, self._too_many_errors(), needs_more_samples=needs_more_samples)
+        return SloStatus(
+            None, TooFewGoodAnswers(self._probe_name, stats.streak_length), needs_more_samples=needs_more_samples
+        )
+
+    # ---- Counts
+
+    def _is_within_share(self, total: float, bad: float) -> bool:
+        """Return whether no request was bad, or so few that one more would also be allowed.
+
+        The margin ensures that a pass never depends on a single request.
+        """
+        return bad <= 0 or bad + 1 <= self.allowed_share * total
+
+    def _counts_without(self, burst: tuple[float, float]) -> tuple[float, float]:
+        """Return the (total, bad) requests outside a burst."""
+        burst_bad, burst_total = burst
+        return self.stats.total - burst_total, self.stats.bad - burst_bad
+
+    def _error_count(self) -> ErrorCount:
+        """Return the counts on which a breach or an inconclusive result rests."""
+        return WrongAnswers(self._probe_name, self.stats.total, self.stats.bad, self.stats.last_failure)
+
+    def _too_many_errors(self) -> TooManyErrors:
+        within_limit = self.stats.bad <= self.allowed_share * self.stats.total
+        return TooManyErrors(self._error_count(), self.allowed_share, too_close_to_tell=within_limit)
+
+
+class PolledObjective(Objective):
+    """The objective of a probe that sends one request at a time."""
+
+    def __init__(self, probe: ResolvedProbe, allowed_share: float) -> None:
+        # The next request follows within the probe's interval, or after the previous one has timed out.
+        super().__init__(
+            probe, allowed_share, int(2000 * probe.interval_seconds), timeout_ms=int(1000 * probe.timeout_seconds)
+        )
+        self._early_breach_measurements = probe.failure_threshold
+        self._staleness_ms = int(2000 * probe.interval_seconds) + _DELIVERY_DELAY_MS
+
+    def set_baseline(self, baseline: Sequence[Measurement]) -> None:
+        super().set_baseline(baseline)
+        self._baseline_latency_ms = max(
+            (measurement.end_ms - measurement.begin_ms for measurement in baseline), default=0
+        )
+
+    def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
+        super().observe(measurement, interval)
+        duration_ms = measurement.end_ms - measurement.begin_ms
+        self._longest_stall_ms = max(
+            self._longest_stall_ms, duration_ms - self._baseline_latency_ms - _LATENCY_JITTER_MS
+        )
+        if not measurement.bad:
+            # A service that responds slowly but correctly produces measurements less often.
+            self._staleness_ms = max(self._staleness_ms, 2 * duration_ms + _DELIVERY_DELAY_MS)
+
+
+class TrafficObjective(Objective):
+    """The objective for the errors or the latency of traffic, which is measured in whole seconds.
+
+    Traffic has enough requests for a sequential test, which can prove a breach before the window has ended.
+    """
+
+    _outage_margin_ms = 2_000
+
+    def __init__(self, probe: ResolvedProbe, allowed_share: float, alpha: float, latency_limit_ms: float = 0) -> None:
+        """Start with no measurements. If `latency_limit_ms` is not 0, requests that take that long are also bad."""
+        super().__init__(probe, allowed_share, _MAX_TRAFFIC_COVERAGE_MS // 2, alpha)
+        self._latency_limit_ms = latency_limit_ms
+        self.stats.resolution_ms = 1000
+        self._sequential_test = SequentialBreachTest(allowed_share, alpha, max(1, probe.hiccup_seconds))
+
+    def set_baseline(self, baseline: Sequence[Measurement]) -> None:
+        super().set_baseline(baseline)
+        busy_starts_ms = [measurement.begin_ms for measurement in baseline if measurement.total]
+        if len(busy_starts_ms) > 1:
+            span_ms = busy_starts_ms[-1] - busy_starts_ms[0]
+            self.stats.baseline_rate = 1000 * self._baseline_counts[0] / (span_ms + 1000)
+            # A second of traffic covers the time until two more requests, or two more busy seconds, were expected.
+            two_requests_ms = (
+                int(1000 + 2000 / self.stats.baseline_rate) if self.stats.baseline_rate else _MAX_TRAFFIC_COVERAGE_MS
+            )
+            two_busy_seconds_ms = 2 * span_ms // (len(busy_starts_ms) - 1)
+            self.stats.max_coverage_ms = min(_MAX_TRAFFIC_COVERAGE_MS, two_busy_seconds_ms, two_requests_ms)
+
+    def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
+        self._sequential_test.observe(measurement.total, measurement.bad)
+        # A second without requests is covered by the previous measurement.
+        if measurement.total:
+            super().observe(measurement, interval)
+
+    def _are_errors_significant(self, *, has_ended: bool) -> bool:
+        return super()._are_errors_significant(has_ended=has_ended or self._sequential_test.rejected)
+
+    def _error_count(self) -> ErrorCount:
+        mostly_slow = self.stats.failed * 2 < self.stats.bad
+        if self._latency_limit_ms and mostly_slow:
+            return SlowRequests(self._probe_name, self.stats.total, self.stats.bad, self._latency_limit_ms)
+        return FailedRequests(self._probe_name, self.stats.total, self.stats.bad)
+
+
+class ThroughputObjective(TrafficObjective):
+    """The objective that more than a minimum number of requests per second succeed.
+
+    The shortfall in each block of `_THROUGHPUT_BLOCK_SECONDS` is treated as a share of bad requests, so that the tests
+    for errors apply to it. Blocks are too coarse for outages and request counts, which a second objective therefore
+    takes from the individual seconds.
+    """
+
+    def __init__(self, probe: ResolvedProbe, min_rate: float, alpha: float) -> None:
+        super().__init__(probe, _THROUGHPUT_HEADROOM / (1 + _THROUGHPUT_HEADROOM), alpha)
+        self._sequential_test = SequentialBreachTest(
+            self.allowed_share, alpha, ceil(max(1, probe.hiccup_seconds) / _THROUGHPUT_BLOCK_SECONDS)
+        )
+        self._min_rate = min_rate
+        self._succeeded = 0.0
+        self._seconds = 0
+        self._block_successes: list[float] = []
+        self._per_second = TrafficObjective(probe, self.allowed_share, alpha)
+
+    @property
+    def reported_stats(self) -> WindowStats:
+        return self._per_second.stats
+
+    def set_baseline(self, baseline: Sequence[Measurement]) -> None:
+        Objective.set_baseline(self, baseline)
+        self._per_second.set_baseline(baseline)
+
+    def outage_breach(self, until_ms: int, *, has_ended: bool = True) -> Observation | None:
+        return self._per_second.outage_breach(until_ms, has_ended=has_ended) or super().outage_breach(
+            until_ms, has_ended=has_ended
+        )
+
+    def possible_outage_breach(self, until_ms: int, *, is_one_shot: bool = True) -> Observation | None:
+        possible_outage = self._per_second.possible_outage_breach(until_ms, is_one_shot=is_one_shot)
+        return possible_outage or super().possible_outage_breach(until_ms, is_one_shot=is_one_shot)
+
+    def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
+        self._per_second.observe(measurement, interval)
+        self._block_successes.append(measurement.total - measurement.bad)
+        if len(self._block_successes) < _THROUGHPUT_BLOCK_SECONDS:
+            return
+        succeeded = sum(self._block_successes)
+        self._block_successes = []
+        self._succeeded += succeeded
+        shortfall = max(0.0, 1 - succeeded / (self._min_rate * (1 + _THROUGHPUT_HEADROOM) * _THROUGHPUT_BLOCK_SECONDS))
+        # A block with any success is not an outage, so at most half of it counts as bad.
+        bad_share = min(shortfall, 0.5) if succeeded else 1.0
+        begin_ms = measurement.end_ms - 1000 * _THROUGHPUT_BLOCK_SECONDS
+        Objective.observe(
+            self,
+            Measurement(begin_ms, measurement.end_ms, FULL_WEIGHT_REQUESTS, FULL_WEIGHT_REQUESTS * bad_share),
+            interval,
+        )
+        self._sequential_test.observe(FULL_WEIGHT_REQUESTS, FULL_WEIGHT_REQUESTS * shortfall)
+        self._seconds += _THROUGHPUT_BLOCK_SECONDS
+
+    def observe_partial(self, measurement: Measurement) -> None:
+        self._per_second.observe_partial(measurement)  # The shortfall already includes these requests.
+
+    def _error_count(self) -> ErrorCount:
+        return LowThroughput(self._probe_name, self._succeeded / max(self._seconds, 1), self._min_rate)
+
+    def _is_within_share(self, total: float, bad: float) -> bool:
+        return bad <= self.allowed_share * total  # The headroom already provides a margin.
+
+
+def objectives_for(probe: ResolvedProbe, asserted_share: float | None, alpha: float) -> list[Objective]:
+    """Return new objectives for a probe, in the order of the counts in its samples.
+
+    Args:
+        probe: The probe.
+        asserted_share: The share of errors that an assertion about the probe allows. It replaces the default share.
+        alpha: The significance level for a traffic probe, which its objectives divide evenly (Bonferroni correction).
+    """
+    if probe.type != "traffic":
+        allowed_share = probe.expect.get("errorShareBelow", DEFAULT_ERROR_SHARE)
+        if asserted_share is not None and allowed_share == DEFAULT_ERROR_SHARE:
+            allowed_share = asserted_share
+        return [PolledObjective(probe, allowed_share)]
+    expect = TrafficProbe.of(probe).expect
+    error_share = expect.error_share_below
+    latency = expect.latency
+    min_rate = expect.requests_per_second_above
+    alpha /= sum(limit is not None for limit in (error_share, latency, min_rate))
+    objectives: list[Objective] = []
+    if error_share is not None:
+        objectives.append(TrafficObjective(probe, error_share, alpha))
+    if latency is not None:
+        objectives.append(TrafficObjective(probe, 1 - latency.for_share, alpha, latency.below_ms))
+    if min_rate is not None:
+        objectives.append(ThroughputObjective(probe, min_rate, alpha))
+    return objectives

@@ -1,0 +1,216 @@
+"""Derive the final status of a task, and its verdict, from its runs and the evaluation of its service.
+
+The status says whether the experiment was carried out. The verdict says what it showed about the service: *failed* if
+an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed* if nothing
+was checked, and otherwise *inconclusive*.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from raftchaos.core.evaluation import bisection
+from raftchaos.core.evaluation.exposure import errors_outside_faults
+from raftchaos.core.evaluation.fault_coverage import shortfall
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
+from raftchaos.model.judged import Evaluation
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import (
+    ContinuedWithoutNodes,
+    FaultFellShort,
+    FaultNotReverted,
+    FaultTouchedNothing,
+    MissingEvidence,
+    NoConditionHeld,
+    NoNodeMatched,
+    StepCutShort,
+    StepFailed,
+    StepIncomplete,
+    StepOutcome,
+)
+from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.resolved import AssertionKind, ProbePhase
+from raftchaos.model.runs import ANY_NODE, TOUCHED_COUNTER, Run, RunStatus
+from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.model.tasks import Task
+
+_SELF_ENDED_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
+"""The statuses in which a run's reason explains why its faults had no effect, rather than what ended the run."""
+_CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
+"""The reasons for which a run of a one-shot fault ends without waiting for its target to come back."""
+_NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
+
+
+class Conclusion(NamedTuple):
+    """The final status, the verdict and the explanation of a task."""
+
+    status: TaskStatus
+    verdict: Verdict
+    explanation: Explanation
+
+
+def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
+    """Return the conclusion of a task whose runs have all ended, and whose service the leader has evaluated.
+
+    The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
+    *inconclusive*.
+    """
+    for run in progress.runs:
+        if run.status is RunStatus.REVERT_FAILED:
+            return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
+    if progress.task.final is not None:
+        return Conclusion(progress.task.final, *_verdict_after_early_end(progress, evaluation))
+    if failure := first_failure(progress):
+        explanation = Explanation.of(None, failure, progress.rollout_position)
+        return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
+    return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, evaluation))
+
+
+def aborted_for_steady_state(task: Task) -> bool:
+    """Return whether the task was ended early because its service lost the steady state."""
+    return task.final is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
+
+
+def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason | None:
+    """Return the reason of the first assertion with this result, or None if there is none."""
+    return next((assertion.reason for assertion in evaluation.assertions if assertion.held is held), None)
+
+
+def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
+    task = progress.task
+    if not aborted_for_steady_state(task):
+        if evaluation.broken:
+            return Verdict.FAILED, Explanation.of(
+                ReasonCategory.STEADY_STATE, evaluation.broken, progress.rollout_position
+            )
+        return Verdict.INCONCLUSIVE, task.explanation
+    if evaluation.anyway:
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.anyway)
+    if task.judged.broke_in is None:
+        # It ended between two steps because the service did not recover, and its explanation already says so.
+        return Verdict.FAILED, task.explanation
+    return Verdict.FAILED, task.explanation.extended(evaluation.broken or errors_outside_faults(evaluation.probes))
+
+
+def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
+    """Return the verdict of a task that ran to its end. The order of the checks is their precedence."""
+    orchestration = progress.task.orchestration
+    if not progress.task.targets:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, NoNodeMatched())
+    searches = list(bisection.breaking_points(progress))
+    breaking_points = [point for point, _ in searches]
+    position = progress.rollout_position
+
+    if evaluation.broken:
+        return Verdict.FAILED, Explanation.of(
+            ReasonCategory.STEADY_STATE, evaluation.broken, evaluation.survived, position
+        )
+    if violated := first_assertion(evaluation, held=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, evaluation.survived)
+    if any(stages.breaks == 0 for _, stages in searches):
+        return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.survived)
+
+    if missing := missing_evidence(progress):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, missing)
+    if evaluation.unknown:
+        return Verdict.INCONCLUSIVE, Explanation.of(
+            ReasonCategory.UNKNOWN, *breaking_points, evaluation.unknown, position
+        )
+    if undecided := first_assertion(evaluation, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided)
+
+    if all(probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
+        return _verdict_without_probes(progress, evaluation)
+    if breaking_points:
+        explanation = Explanation.of(None, *breaking_points, evaluation.survived)
+    else:
+        explanation = Explanation.of(None, evaluation.survived, errors_outside_faults(evaluation.probes))
+    return Verdict.PASSED, explanation.extended(_tolerated_losses(progress))
+
+
+def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
+    """Return the verdict of a task whose assertions all hold, but which had no probe under or after its faults.
+
+    Only a write audit proves that the service is alive. A dead service also satisfies the other assertions.
+    """
+    for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
+        if assertion.claim is AssertionKind.LEDGER:
+            return Verdict.PASSED, Explanation.of(None, result.reason)
+    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.clients)
+
+
+def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
+    steps = progress.task.orchestration.steps
+    nodes = {
+        run.node for run in progress.runs if run.reason in _NODE_LOST_REASONS and steps[run.id.step].continue_on_failure
+    }
+    return ContinuedWithoutNodes(NameSample.of(sorted(nodes))) if nodes else None
+
+
+def first_failure(progress: Progress) -> StepFailed | None:
+    """Return the failure of the first step that had to succeed and did not, or None."""
+    for index, step in enumerate(progress.task.orchestration.steps):
+        if step.continue_on_failure:
+            continue
+        for slot, state in progress.states(index).items():
+            if state in FAILING_STATES:
+                return step_failure(progress, index, slot, state)
+    return None
+
+
+def step_failure(progress: Progress, index: int, slot: str, state: SlotState) -> StepFailed:
+    """Return the failure of a step, taken from the last attempt in one of its slots."""
+    step = progress.task.orchestration.steps[index]
+    run = progress.attempts(index, slot)[-1]
+    outcome: StepOutcome = "notRun"
+    if state is SlotState.FAILED:
+        outcome = "failed"
+    elif run.status is RunStatus.INTERRUPTED:
+        outcome = "lost"
+    node = "" if run.node == ANY_NODE else run.node
+    return StepFailed(step.name, node, outcome, run.reason or str(run.status), may_have_happened(step, run))
+
+
+def not_reverted(run: Run) -> FaultNotReverted:
+    """Return the reason for a run whose fault could not be reverted."""
+    return FaultNotReverted(str(run.id), run.node, run.reason)
+
+
+def effect_count(runs: list[Run], fault_index: int) -> int:
+    """Return how often one fault of a step had an effect, summed over the runs of the step."""
+    return sum(run.effects[fault_index].get(TOUCHED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
+
+
+def missing_evidence(progress: Progress) -> MissingEvidence | None:
+    """Return the first reason why the faults did not really test the service, or None if they did.
+
+    A task cannot pass if a step did not take place on some node, or if a fault had no effect or too little.
+    """
+    steps = progress.task.orchestration.steps
+    if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
+        return NoConditionHeld()
+    runs_by_step: dict[tuple[int, int], list[Run]] = {}
+    for run in progress.runs:
+        if run.reason != run_reasons.CONDITION_FALSE and not bisection.is_surpassed(progress, run.id.step):
+            runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
+    for (iteration, index), runs in runs_by_step.items():
+        step_name = steps[index].name
+        for slot, state in progress.for_iteration(iteration).states(index).items():
+            last_run = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
+            if state in (SlotState.SKIPPED, SlotState.FAILED) and last_run is not None:
+                return StepIncomplete(step_name, last_run.node, state is SlotState.FAILED, last_run.reason)
+        if not steps[index].runs_full_duration and (
+            cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
+        ):
+            return StepCutShort(step_name, cut_reason)
+        for fault_index, fault in enumerate(steps[index].faults):
+            for run in runs:
+                if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
+                    return FaultFellShort(fault.type, step_name, run.node, deficit)
+            if effect_count(runs, fault_index) <= 0:
+                run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
+                return FaultTouchedNothing(
+                    fault.type, step_name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
+                )
+    return None

@@ -1,0 +1,228 @@
+"""Fault windows: the periods in which the faults of each step of a task were actually active.
+
+The steady state is evaluated separately for each fault window. A window consists of one or more *intervals*, because a
+step may have several runs, and a fault may pulse. A *one-shot* fault, such as killing a process, is over at once, but
+its effects last. Its window therefore stays open until it has been evaluated.
+
+All times are milliseconds by the clock of the log. `MAX_INT64`, the largest timestamp, stands for an open end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.progress import UNSETTLED_STATES, Progress
+from raftchaos.core.stats.active_intervals import (
+    Interval,
+    active_ms,
+    common_pulse,
+    dormant_ms,
+    merge_intervals,
+    pulse_timing_ms,
+)
+from raftchaos.model.parameters import Pulse
+from raftchaos.model.runs import Run
+from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.tasks import Task
+from raftchaos.records.record import MAX_INT64
+
+WindowKey = tuple[int, int, str, tuple[int, ...]]
+"""Identifies a fault window by its iteration, step, node and pulse timing."""
+
+_REVERT_MARGIN_MS: Final = 250
+"""A response that arrives this shortly before the recorded end of a fault may have come after the revert."""
+_MIN_SEPARATE_PULSE_MS: Final = 2_000
+"""A pulse shorter than this may not contain a whole second of traffic."""
+
+# Windows that do not belong to a single step use these step indexes.
+_ALL_STEPS: Final = -1
+_PARALLEL_STEPS: Final = -2
+
+
+class FaultWindow(NamedTuple):
+    """The active time of a step in one iteration, on all its nodes or, in a *sequential* task, on one."""
+
+    iteration: int
+    step: int
+    node: str
+    """The name of the node, or an empty string for all nodes."""
+    runs: tuple[Run, ...]
+    has_ended: bool
+    """Whether all runs have ended and no further run will follow."""
+    is_one_shot: bool
+    """Whether the step has only one-shot faults."""
+    intervals: tuple[Interval, ...]
+    """The intervals in which runs of the step were active, disjoint and in chronological order."""
+    pulse: Pulse | None = None
+    """The pulse that all faults of the step share, if there is one."""
+    pulses: tuple[Pulse, ...] = ()
+    """The pulses of the individual faults, which matter if there is no shared pulse."""
+
+    @property
+    def key(self) -> WindowKey:
+        """The key that distinguishes this window from the others of its task."""
+        return self.iteration, self.step, self.node, pulse_timing_ms(self.pulse) if self.pulse else ()
+
+    @property
+    def end_ms(self) -> int:
+        """The time at which the last run ended."""
+        return max((run.ended_ms for run in self.runs), default=0)
+
+    @property
+    def until_targets_returned(self) -> FaultWindow:
+        """This window of a one-shot fault, limited to the time until its targets were serving again."""
+        return self._replace(
+            is_one_shot=False,
+            intervals=merge_intervals((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms),
+        )
+
+    @property
+    def pulse_views(self) -> list[FaultWindow]:
+        """The variants of a pulsing window that are evaluated in addition to the window itself.
+
+        With a shared pulse, the only variant includes the time between the pulses. Otherwise, there is one variant for
+        each fault's own pulse.
+        """
+        if self.pulse:
+            return [self._replace(pulse=None)]
+        return [self._replace(pulse=pulse) for pulse in self.pulses]
+
+    def interval_for(self, begin_ms: int, end_ms: int, *, good: bool) -> Interval | None:
+        """Return the active interval that a request counts for, or None if it counts for none.
+
+        The request must have begun within the interval. A good request must also have ended within it, because it
+        proves nothing otherwise. A bad request may end later.
+        """
+        for on_ms, off_ms in self.intervals:
+            if on_ms <= begin_ms < off_ms:
+                interval = self._pulse_interval(begin_ms, on_ms, off_ms)
+                if interval is None or (good and end_ms > interval[1] - _REVERT_MARGIN_MS):
+                    return None
+                return interval
+        return None
+
+    def active_duration_ms(self, until_ms: int) -> int:
+        """Return the total time for which the faults were active before `until_ms`."""
+        return sum(active_ms(max(0, min(off_ms, until_ms) - on_ms), self.pulse) for on_ms, off_ms in self.intervals)
+
+    def _pulse_interval(self, at_ms: int, on_ms: int, off_ms: int) -> Interval | None:
+        """Return the pulse that contains `at_ms` within an interval, or None if that time is between pulses."""
+        if self.pulse is None:
+            return on_ms, off_ms
+        delay_ms, pulse_ms, gap_ms = pulse_timing_ms(self.pulse)
+        pulse_number, offset_ms = divmod(at_ms - on_ms - delay_ms, pulse_ms + gap_ms)
+        begin_ms = at_ms - offset_ms
+        return (begin_ms, min(begin_ms + pulse_ms, off_ms)) if pulse_number >= 0 and offset_ms < pulse_ms else None
+
+
+def window_since(first_ms: int, until_ms: int = MAX_INT64) -> FaultWindow:
+    """Return a window that covers all the time from `first_ms` on, regardless of the steps."""
+    return FaultWindow(0, _ALL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=((first_ms, until_ms),))
+
+
+def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
+    """Return a window that begins at the last one-shot fault of the runs, or at a later pause of the task.
+
+    Unlike the window of the step, this one is kept after the step has been evaluated.
+    """
+    steps = task.orchestration.steps
+    last_ms = max((run.active_ms for run in runs if not steps[run.id.step].runs_full_duration), default=0) or MAX_INT64
+    if all(task.resting_ms > run.ended_ms for run in runs):
+        last_ms = max(last_ms, task.resting_ms)
+    return window_since(last_ms)._replace(iteration=last_ms)  # The start time gives each such window its own key.
+
+
+def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]:
+    """Return one window that covers all overlapping steps, or no window if the steps do not overlap.
+
+    In this window, each request is counted once, however many steps were active.
+    """
+    if not (task.orchestration.steps_in_parallel and any(step.runs_full_duration for step in task.orchestration.steps)):
+        return []
+    intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)
+    return [FaultWindow(0, _PARALLEL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=intervals)]
+
+
+def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
+    """Return the windows that have begun and are not evaluated yet. Steps whose condition is false have none."""
+    task = progress.task
+    is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
+    runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
+    for run in progress.runs:
+        if run.survival is None and run.reason != run_reasons.CONDITION_FALSE:
+            runs_by_window.setdefault((run.id.iteration, run.id.step, run.id.node if is_sequential else ""), []).append(
+                run
+            )
+    windows = []
+    for (iteration, index, node), runs in runs_by_window.items():
+        step = task.orchestration.steps[index]
+        iteration_progress = progress.for_iteration(iteration)
+        states = [iteration_progress.state(index, node)] if is_sequential else iteration_progress.states(index).values()
+        is_one_shot = not step.runs_full_duration
+        intervals = merge_intervals(
+            (run.active_ms, _fault_end_ms(run, runs, is_one_shot)) for run in runs if run.active_ms
+        )
+        pulses = {pulse_timing_ms(pulse): pulse for fault in step.faults if (pulse := fault.common.pulse)}
+        has_ended = UNSETTLED_STATES.isdisjoint(states)
+        windows.append(
+            FaultWindow(
+                iteration,
+                index,
+                node,
+                tuple(runs),
+                has_ended,
+                is_one_shot,
+                intervals,
+                common_pulse(step),
+                tuple(pulses.values()),
+            )
+        )
+    return windows
+
+
+def last_fault_ms(task: Task, runs: Iterable[Run]) -> int:
+    """Return the last time at which a fault of these finished runs was active, or 0 if none ever was.
+
+    For a step with pulses, this may be long before the end of the step.
+    """
+
+    def trailing_gap_ms(run: Run) -> int:
+        lasted_ms = min(run.ended_ms - run.active_ms, int(1000 * run.duration_seconds))
+        return dormant_ms(lasted_ms, common_pulse(task.orchestration.steps[run.id.step]))
+
+    return max((run.ended_ms - trailing_gap_ms(run) for run in runs if run.active_ms), default=0)
+
+
+def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]:
+    """Return the disjoint intervals in which the faults of the runs were active.
+
+    Pulses that are too short to contain a whole second of traffic are merged into one interval.
+    """
+    intervals: list[Interval] = []
+    for run in runs:
+        if not run.active_ms:
+            continue
+        pulse = common_pulse(task.orchestration.steps[run.id.step])
+        off_ms = run.ended_ms or run.active_ms
+        delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse) if pulse else (0, 0, 0)
+        first_ms = run.active_ms + delay_ms
+        if pulse_ms >= _MIN_SEPARATE_PULSE_MS and first_ms < off_ms:
+            pulse_starts = range(first_ms, off_ms, pulse_ms + gap_ms)
+            intervals += [(start_ms, min(start_ms + pulse_ms, off_ms)) for start_ms in pulse_starts]
+        else:
+            intervals.append((min(first_ms, off_ms), off_ms))
+    return merge_intervals(intervals)
+
+
+def _fault_end_ms(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
+    """Return the time at which the fault of a run stops affecting the service."""
+    if run.reason == run_reasons.REPLACED:
+        # The fault continues as soon as there is a replacement for its target.
+        return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=MAX_INT64)
+    if is_one_shot:
+        return MAX_INT64
+    # The log records the end of a run slightly after the fault was reverted.
+    planned_end_ms = run.active_ms + int(1000 * run.duration_seconds)
+    return min(planned_end_ms, run.ended_ms) if run.ended_ms else planned_end_ms

@@ -1,0 +1,142 @@
+"""Evaluate a write audit: whether the writes that a service confirmed to a load can still be read.
+
+Each node that sends the load keeps a *write log* in memory, compares it with the store after the faults, and reports
+the result to the leader (see `raftchaos.core.stats.write_audit`). A defect in any write log fails the experiment.
+
+The audit passes only if every write log that the leader knows of was compared, and if every node that shared the load
+had one open before the first fault. A write log that is lost with its node or process therefore makes the result
+unknown, even for a leader that never received a report about it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.core.stats.write_audit import WriteAuditStatus
+from raftchaos.model.ledger import Defect
+from raftchaos.model.reasons.assertions import (
+    DefectiveWrites,
+    LedgerComparisonFailed,
+    LedgerLost,
+    LedgerNotCompared,
+    WriteAuditGap,
+    WritesVerified,
+)
+from raftchaos.model.reasons.observations import NoWriteConfirmed
+from raftchaos.model.resolved import ResolvedOrchestration
+
+_MIN_READ_TIMEOUT_SECONDS: Final = 60.0
+"""The time that is always allowed for reading the writes back from the store."""
+_REPORT_DELAY_SECONDS: Final = 5.0
+"""The time that a node's result may take to reach the leader."""
+_FIRST_WRITE_TIMEOUT_MS: Final = 10_000
+"""The longest wait for the first confirmed write of a load."""
+_FIELD_BY_DEFECT: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "doubled", "outOfOrder": "out_of_order"}
+
+
+def read_timeout_seconds(orchestration: ResolvedOrchestration) -> float:
+    """Return for how long a node tries to read the writes back from the store."""
+    return max(_MIN_READ_TIMEOUT_SECONDS, orchestration.recover_within_seconds)
+
+
+class _WriteLogReport(NamedTuple):
+    """The latest status of one write log."""
+
+    node: str
+    opened_ms: int
+    status: WriteAuditStatus
+
+
+class WriteAuditEvaluator:
+    """Collects the reports of the nodes for the write audit of one load, and evaluates them."""
+
+    def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
+        sends = next(load.sends for load in orchestration.load if load.name == load_name)
+        assert sends.ledger is not None  # The assertion exists only for a load with a write audit.
+        self._load = load_name
+        self._allowed_defects = sends.ledger.allow or ()
+        # If writes are read back individually, the last one gets its own time to settle.
+        settle_seconds = sends.ledger.settle_seconds * (2 if sends.ledger.read else 1)
+        self._timeout_ms = 1000 * (
+            settle_seconds + sends.timeout_seconds + read_timeout_seconds(orchestration) + _REPORT_DELAY_SECONDS
+        )
+        self._reports: dict[str, _WriteLogReport] = {}
+
+    def on_status(self, node: str, at_ms: int, status: WriteAuditStatus) -> None:
+        """Record the status of a write log at `at_ms`. The reports of a node arrive in order."""
+        previous = self._reports.get(status.log_name)
+        opened_ms = previous.opened_ms if previous else at_ms - status.age_ms
+        self._reports[status.log_name] = _WriteLogReport(node, opened_ms, status)
+
+    def not_ready_reason(self, now_ms: int) -> tuple[NoWriteConfirmed | None, bool]:
+        """Return why the first fault may not begin yet (None if it may), and whether the wait has timed out."""
+        reports = list(self._reports.values())
+        with_writes = sum(report.status.confirmed > 0 for report in reports)
+        if reports and with_writes >= max(report.status.senders for report in reports):
+            return None, False
+        failing = next((report for report in reports if not report.status.confirmed), None)
+        if failing is None:
+            return NoWriteConfirmed(self._load), False
+        timed_out = now_ms - failing.opened_ms > _FIRST_WRITE_TIMEOUT_MS
+        return NoWriteConfirmed(self._load, failing.node, failing.status.failure), timed_out
+
+    def awaits_comparison(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
+        """Return whether any of the nodes has yet to compare its write log. The faults ended at `off_ms`."""
+        if now_ms - off_ms >= self._timeout_ms:
+            return False
+        latest_by_node = {report.node: report.status for report in self._reports.values() if report.node in nodes}
+        return not self._reports or not all(status.closed for status in latest_by_node.values())
+
+    def evaluate(self, on_ms: int) -> tuple[WritesVerified | WriteAuditGap, bool | None]:
+        """Return the result of the comparison, and whether the audit passed (None if that is unknown).
+
+        Args:
+            on_ms: The time at which the first fault began.
+        """
+        compared = [report for report in self._reports.values() if report.status.findings is not None]
+        inconclusive_reason = self._inconclusive_reason(on_ms)
+        defects = {defect: _defective_writes(compared, field, on_ms) for defect, field in _FIELD_BY_DEFECT.items()}
+        is_breached = any(writes for defect, writes in defects.items() if defect not in self._allowed_defects)
+        if inconclusive_reason and not is_breached:
+            return inconclusive_reason, None
+        statuses = [report.status for report in compared]
+        result = WritesVerified(
+            self._load,
+            confirmed=sum(status.confirmed for status in statuses),
+            failed=sum(status.failed for status in statuses),
+            failed_but_stored=sum(status.findings.unconfirmed.count for status in statuses if status.findings),
+            complete=inconclusive_reason is None,
+            lost=defects["lost"],
+            doubled=defects["doubled"],
+            out_of_order=defects["outOfOrder"],
+        )
+        return result, not is_breached
+
+    def _inconclusive_reason(self, on_ms: int) -> WriteAuditGap | None:
+        """Return why the write logs do not account for all writes, or None if they do."""
+        reports = self._reports.values()
+        for node, _, status in reports:
+            if not status.closed:
+                return LedgerNotCompared(self._load, node)
+            if status.failure is not None:
+                return LedgerComparisonFailed(self._load, node, status.failure)
+        complete_logs = sum(report.opened_ms <= on_ms and report.status.confirmed > 0 for report in reports)
+        if complete_logs < max((report.status.senders for report in reports), default=1):
+            return LedgerLost(self._load)
+        return None
+
+
+def _defective_writes(reports: Sequence[_WriteLogReport], field: str, on_ms: int) -> DefectiveWrites | None:
+    """Combine the writes in one field of the reports' findings, timed from `start_ms`. Return None if there are none."""
+    affected = [(report, writes) for report in reports if (writes := getattr(report.status.findings, field)).count]
+    if not affected:
+        return None
+    sent_ms = [
+        report.opened_ms - on_ms + offset_ms
+        for report, writes in affected
+        for offset_ms in (writes.first_ms, writes.last_ms)
+    ]
+    _, first_writes = affected[0]
+    count = sum(writes.count for _, writes in affected)
+    return DefectiveWrites(count, first_writes.numbers, min(sent_ms), max(sent_ms))

@@ -1,0 +1,133 @@
+"""Measures how an endpoint behaves without faults, and how much latency each single fault adds.
+
+The measurements come from *control trials*, which carry a trial token but no faults, and from *non-participants*, which
+carry no token. A response is *suspicious* if it resembles an error that the document does not define as a failure.
+"""
+
+from __future__ import annotations
+
+from statistics import median
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from raftchaos.core.explore.messages import ResponseClass, TrialOutcome
+from raftchaos.core.explore.trial_tracker import Trial
+
+INITIAL_CONTROLS: Final = 12
+"""The number of control trials that an endpoint gets before any fault."""
+MIN_SOLO_SAMPLES: Final = 3
+"""The number of trials that each fault gets alone, to measure the latency and the retries that it causes."""
+MAJORITY: Final = 0.5
+"""The share of control trials from which an outcome counts as the endpoint's normal behavior."""
+_AVERAGING_WINDOW: Final = 200
+"""The number of control trials that the moving averages span."""
+_KEPT_DURATIONS: Final = 15
+_KEPT_FINGERPRINTS: Final = 32
+_KEPT_SOLO_SAMPLES: Final = 5
+_NOISY_FAILURE_RATE: Final = 0.1
+_NOISY_MIN_FAILURES: Final = 5
+_BURST_MIN_FAILURES: Final = 2
+_BURST_MARGIN: Final = 0.1
+"""A burst is a failure rate that exceeds twice the long-term rate by this much."""
+
+
+class Baseline(Struct, array_like=True):
+    """The reference measurements of one endpoint."""
+
+    non_participants: int = 0
+    """The number of requests without a trial token."""
+    non_participants_failed: int = 0
+    controls: int = 0
+    """The number of control trials."""
+    calls: dict[str, int] = {}
+    """The number of calls that control trials made to each proxy."""
+    controls_reaching: dict[str, int] = {}
+    """The number of control trials that made at least one call to each proxy."""
+    failure_rate: float = 0.0
+    """The moving average of the share of control trials that failed."""
+    suspicious_rate: float = 0.0
+    """The moving average of the share of control trials with a suspicious response."""
+    durations_ms: list[float] = []
+    solo_samples: dict[int, list[tuple[float, int]]] = {}
+    """For each fault, the added latency in ms and the number of calls to its proxy in its latest trials alone."""
+    initial_reach: dict[str, int] = {}
+    """A copy of `controls_reaching` after the initial control trials, before any fault could have changed the service.
+    """
+    fingerprints: list[int] = []
+    """The fingerprints of the latest responses to control trials. An ordinary response has the fingerprint 0."""
+
+    def record_non_participants(self, requests: int, failed: int) -> bool:
+        """Count requests without a trial token, and return whether they show a burst of failures."""
+        self.non_participants += requests
+        self.non_participants_failed += failed
+        burst_rate = _BURST_MARGIN + 2 * self.non_participants_failed / max(1, self.non_participants)
+        return failed >= _BURST_MIN_FAILURES and failed > requests * burst_rate
+
+    def reclassify(self, outcome: TrialOutcome, *, control: bool) -> TrialOutcome:
+        """Return an outcome classified relative to the control trials, and remember it if it is one of them.
+
+        The response that most control trials get is correct, even if it is a redirect. An ordinary response is
+        suspicious if no control trial gets one.
+        """
+        if outcome.result in (ResponseClass.FAILED, ResponseClass.LATE):
+            return outcome
+        fingerprint = outcome.fingerprint + (
+            outcome.result is ResponseClass.LOOKS_WRONG
+        )  # Only an ordinary response has 0.
+        if control:
+            self.fingerprints = [*self.fingerprints, fingerprint][-_KEPT_FINGERPRINTS:]
+        matches = self.fingerprints.count(fingerprint)
+        is_normal = 2 * matches >= len(self.fingerprints) or (matches > 0 and fingerprint == 0)
+        return replace(outcome, result=ResponseClass.SERVED if is_normal else ResponseClass.LOOKS_WRONG)
+
+    def record_control(self, trial: Trial, result: ResponseClass, duration_ms: float) -> None:
+        """Record a control trial."""
+        self.controls += 1
+        weight = 1 / min(self.controls, _AVERAGING_WINDOW)
+        self.failure_rate += weight * ((result in (ResponseClass.FAILED, ResponseClass.LATE)) - self.failure_rate)
+        self.suspicious_rate += weight * ((result is ResponseClass.LOOKS_WRONG) - self.suspicious_rate)
+        self.durations_ms = [*self.durations_ms, duration_ms][-_KEPT_DURATIONS:]
+        for proxy, calls in trial.calls.items():
+            self.calls[proxy] = self.calls.get(proxy, 0) + calls
+            self.controls_reaching[proxy] = self.controls_reaching.get(proxy, 0) + 1
+        if self.controls == INITIAL_CONTROLS:
+            self.initial_reach = dict(self.controls_reaching)
+
+    def record_solo_trial(self, fault: int, extra_ms: float, calls: int) -> None:
+        """Record a trial that had only this fault, apart from the faults that lead a request to its proxy."""
+        self.solo_samples[fault] = [*self.solo_samples.get(fault, []), (round(extra_ms), calls)][-_KEPT_SOLO_SAMPLES:]
+
+    @property
+    def median_ms(self) -> float:
+        """The median duration of the latest control trials."""
+        return median(self.durations_ms) if self.durations_ms else 0.0
+
+    def extra_ms(self, fault: int) -> float:
+        """Return the median latency that a fault adds, or 0 if it has not been measured."""
+        return (
+            max(0.0, median(added_ms for added_ms, _ in self.solo_samples[fault]))
+            if fault in self.solo_samples
+            else 0.0
+        )
+
+    @property
+    def conservative_suspicious_rate(self) -> float:
+        """`suspicious_rate` shrunk toward 0 while data is scarce, since an overestimate lets a harmful set hold."""
+        return (
+            self.suspicious_rate * self.controls / (self.controls + INITIAL_CONTROLS)
+            if self.suspicious_rate < MAJORITY
+            else 0.0
+        )
+
+    @property
+    def is_unhealthy(self) -> bool:
+        """Whether so many control trials fail that the endpoint gets no faults."""
+        return self.failure_rate >= MAJORITY
+
+    @property
+    def is_noisy(self) -> bool:
+        """Whether so many control trials fail that no set can be proven to hold."""
+        recent_failures = self.failure_rate * min(self.controls, _AVERAGING_WINDOW)
+        return self.failure_rate >= _NOISY_FAILURE_RATE and recent_failures >= _NOISY_MIN_FAILURES

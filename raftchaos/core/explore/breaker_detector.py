@@ -1,0 +1,64 @@
+"""Detects that a circuit breaker in the service is open.
+
+A *detour* is a request that skips a proxy that all initial control trials used, and reaches one that none of them used,
+although none of its own faults sent it there. Consecutive detours indicate an open breaker. Faults are then paused,
+because a fault of the fallback alone would appear to be a weak spot.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.core.explore.baseline import INITIAL_CONTROLS, Baseline
+from raftchaos.core.explore.fault_sets import SearchSpace
+from raftchaos.core.explore.trial_tracker import Trial
+
+_DETOURS_TO_PAUSE: Final = 3
+_DETOURS_TO_CONFIRM: Final = 8
+"""The number of consecutive detours that chance cannot explain, even if some requests always take another path."""
+_MAX_SHARE_WITH_BREAKER: Final = 0.25
+"""Most breakers open when half of the requests fail, or after several consecutive failures."""
+_MAX_PAUSE_MS: Final = 65_000
+"""Breakers stay open for up to a minute. A detour that lasts longer is the service's new normal path."""
+
+
+class BreakerDetector:
+    """The circuit breaker detection of one endpoint."""
+
+    def __init__(self, space: SearchSpace, baseline: Baseline) -> None:
+        self._space = space
+        self._baseline = baseline
+        self._consecutive_detours = 0
+        self.is_confirmed = False
+        """Whether the endpoint is known to have a breaker that the search can open."""
+        self.paused_until_ms = 0.0
+        """The time until which the endpoint gets no faults, unless a request takes the normal path earlier."""
+
+    @property
+    def max_share(self) -> float:
+        """The largest share of requests that may take part. The remaining requests keep a breaker closed."""
+        return _MAX_SHARE_WITH_BREAKER if self.is_confirmed else 1.0
+
+    def observe(self, trial: Trial) -> bool:
+        """Record the path of a finished trial, and return whether it met an open breaker and must be discarded."""
+        space = self._space
+        initial_reach = self._baseline.initial_reach
+        took_normal_path = all(
+            proxy in trial.calls for proxy, controls in initial_reach.items() if controls == INITIAL_CONTROLS
+        )
+        if took_normal_path:
+            self._consecutive_detours = 0
+            self.paused_until_ms = 0.0
+            return False
+        reached_new_proxy = not initial_reach.keys() >= trial.calls.keys()
+        diverted_by_own_fault = any(
+            fault in space.global_faults or space.proxy_of[fault] in initial_reach for fault in trial.touched
+        )
+        if not reached_new_proxy or diverted_by_own_fault:
+            return False
+        self._consecutive_detours += 1
+        if not self.paused_until_ms and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_PAUSE):
+            self.paused_until_ms = trial.ended_ms + _MAX_PAUSE_MS
+        paused = trial.ended_ms < self.paused_until_ms
+        self.is_confirmed = paused and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_CONFIRM)
+        return paused

@@ -1,0 +1,131 @@
+"""The checkpoint from which a new leader resumes a search.
+
+It is stored compressed in `Findings.memory`, and holds the internal state that the user-visible findings lack. The
+outcomes of the previous leader's last trials are unknown, so loading penalizes every statistical test that was in
+progress. This keeps the tests valid.
+"""
+
+from __future__ import annotations
+
+import zlib
+from math import floor, log2
+from typing import Final
+
+from msgspec import Struct
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from raftchaos.core.explore.baseline import Baseline
+from raftchaos.core.explore.confirmation import AlphaBudget, PairedTestState
+from raftchaos.core.explore.endpoint import EndpointState
+from raftchaos.core.explore.evidence import SetEvidence
+from raftchaos.core.explore.fault_sets import SearchSpace
+from raftchaos.core.explore.global_faults import GlobalFaultState
+from raftchaos.model.weak_spots import FaultSet, Findings
+from raftchaos.records.record import unpack
+
+_UNLOGGED_TESTS: Final = 4
+"""The number of tests that the previous leader may have started after its last checkpoint."""
+_ASSUMED_TESTS_IF_UNREADABLE: Final = 100
+_MAX_STORED_STREAK: Final = 32
+_COMPRESSION_LEVEL: Final = 1
+
+
+class ProxyTotals(Struct, array_like=True):
+    """The traffic that has arrived at one proxy during the whole search."""
+
+    requests: int = 0
+    marked: int = 0
+    """The number of requests that carried a trial token."""
+    rewritten: int = 0
+    other_protocols: int = 0
+    grpc_calls: int = 0
+
+
+class _EndpointCheckpoint(Struct, array_like=True):
+    name: str
+    baseline: Baseline
+    routes: dict[str, list[FaultSet]]
+    abandoned_tests: list[tuple[FaultSet, int]]
+    evidence: list[tuple[FaultSet, SetEvidence]]
+
+
+class SearchCheckpoint(Struct, array_like=True):
+    """The decoded contents of `Findings.memory`."""
+
+    trials_issued: int = 0
+    """The number of trials that all leaders together have issued."""
+    estimated_failures: float = 0.0
+    """An estimate of the failures that faults may have caused in addition to the known ones."""
+    alpha_budget: AlphaBudget | None = None
+    global_fault_state: GlobalFaultState | None = None
+    tests: list[PairedTestState] = []
+    suspicious_sets: list[FaultSet] = []
+    proxies: dict[str, ProxyTotals] = {}
+    endpoints: list[_EndpointCheckpoint] = []
+    injected: dict[int, tuple[int, int]] = {}
+    """For each fault, the totals of `InjectionCounts.changed` and `InjectionCounts.answered`."""
+
+
+def encode_checkpoint(checkpoint: SearchCheckpoint, endpoints: list[EndpointState], max_bytes: int) -> bytes:
+    """Encode a checkpoint together with as much of the endpoints' state as fits into `max_bytes`.
+
+    The evidence with the fewest trials is dropped first, then whole endpoints. The tests in progress are always
+    included, even if they exceed the limit.
+    """
+    trial_cutoff = 0
+    while True:
+        stored = [_checkpoint_endpoint(endpoint, trial_cutoff) for endpoint in endpoints]
+        # `pack` cannot be used here, because it rejects integer keys.
+        data = zlib.compress(encode(replace(checkpoint, endpoints=stored)), _COMPRESSION_LEVEL)
+        if len(data) <= max_bytes or not endpoints:
+            return data
+        trial_cutoff = 4 * trial_cutoff + 8
+        if not any(endpoint.evidence for endpoint in stored):
+            endpoints = endpoints[: len(endpoints) // 2]
+
+
+def _checkpoint_endpoint(endpoint: EndpointState, trial_cutoff: int) -> _EndpointCheckpoint:
+    """Return an endpoint's checkpoint, with the evidence of the sets that had more than `trial_cutoff` trials."""
+    sets = [
+        (faults, _compact(evidence)) for faults, evidence in endpoint.evidence.items() if evidence.issued > trial_cutoff
+    ]
+    abandoned_tests = list(endpoint.triage.abandoned_tests.items())
+    return _EndpointCheckpoint(endpoint.name, endpoint.baseline, endpoint.call_graph.routes, abandoned_tests, sets)
+
+
+def _compact(evidence: SetEvidence) -> SetEvidence:
+    """Return evidence that compresses well: its e-value is rounded down to a power of two."""
+    e_value = 2.0 ** floor(log2(evidence.e_value))
+    return replace(
+        evidence, e_value=e_value, streak=min(evidence.streak, _MAX_STORED_STREAK), in_flight=0, solo_in_flight=0
+    )
+
+
+def load_checkpoint(findings: Findings, space: SearchSpace) -> tuple[SearchCheckpoint, list[EndpointState]]:
+    """Restore the previous leader's state, assuming the worst about the trials that it left unfinished."""
+    try:
+        checkpoint = (
+            unpack(zlib.decompress(findings.memory), SearchCheckpoint) if findings.memory else SearchCheckpoint()
+        )
+    except (ValueError, zlib.error):
+        # Another release wrote the checkpoint, so only the weak spots are known.
+        checkpoint = SearchCheckpoint(alpha_budget=AlphaBudget(taken=_ASSUMED_TESTS_IF_UNREADABLE))
+    if checkpoint.alpha_budget is not None:
+        checkpoint.alpha_budget = AlphaBudget(taken=checkpoint.alpha_budget.taken + _UNLOGGED_TESTS)
+    for test in checkpoint.tests:
+        if not test.statistic.is_significant:
+            test.statistic.interrupt()
+    if checkpoint.global_fault_state is not None and checkpoint.global_fault_state.test is not None:
+        checkpoint.global_fault_state.test.e_value /= 2
+    endpoints = []
+    for stored in checkpoint.endpoints:
+        endpoint = EndpointState(stored.name, space, stored.baseline, stored.routes)
+        endpoint.triage.abandoned_tests = dict(stored.abandoned_tests)
+        endpoint.evidence = dict(stored.evidence)
+        for evidence in endpoint.evidence.values():
+            evidence.observe(True, space.hold_threshold)
+        endpoint.update_sets()
+        endpoints.append(endpoint)
+    checkpoint.endpoints = []
+    return checkpoint, endpoints

@@ -1,0 +1,262 @@
+"""The state of the search at one endpoint, and how each closed trial updates it.
+
+`EndpointState` passes a trial's outcome to the endpoint's baseline, call graph, failure triage and breaker detection,
+and to the evidence of each fault set that the trial included. A set *touches* a request that carries it and reaches the
+proxies of all its faults.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import islice
+from math import prod
+from typing import Final
+
+from raftchaos.core.explore.baseline import INITIAL_CONTROLS, MAJORITY, Baseline
+from raftchaos.core.explore.breaker_detector import BreakerDetector
+from raftchaos.core.explore.call_graph import CallGraph
+from raftchaos.core.explore.evidence import SCREENING_TRIALS, SetEvidence
+from raftchaos.core.explore.fault_sets import SearchSpace, is_subset, subsets, without_fault
+from raftchaos.core.explore.messages import ResponseClass, TrialOutcome
+from raftchaos.core.explore.outcome_history import OutcomeHistory
+from raftchaos.core.explore.request_rates import MIN_PARTICIPANT_RATE, DecayingRate
+from raftchaos.core.explore.triage import FailureTriage
+from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose
+from raftchaos.model.weak_spots import FaultSet, UndecidedReason
+
+MAX_SETS: Final = 40_000
+"""The most fault sets of one endpoint. All pairs fit, but triples may be left out."""
+_OUTAGE_MARGIN_MS: Final = 600
+"""Trials issued within this time before or after a burst of failures without faults are not evidence."""
+_MAX_STRAY_REQUESTS: Final = 3
+"""An endpoint with no more requests than this may never be used again, so the search does not wait for it."""
+_REVIEW_INTERVAL_TRIALS: Final = 25
+_KEPT_FAILURES: Final = 64
+
+
+class EndpointState:
+    """Everything that the search knows about one endpoint of the entry."""
+
+    def __init__(self, name: str, space: SearchSpace, baseline: Baseline, routes: dict[str, list[FaultSet]]) -> None:
+        self.name = name
+        self.space = space
+        self.baseline = baseline
+        self.history = OutcomeHistory()
+        self.call_graph = CallGraph(space, routes)
+        self.triage = FailureTriage(space, self.history, self.call_graph)
+        self.evidence: dict[FaultSet, SetEvidence] = {}
+        """The evidence for each set that can touch the endpoint's requests."""
+        self.sets_version = 0
+        """A counter that increases whenever the open sets may have changed."""
+        self.extra_ms = {fault: baseline.extra_ms(fault) for fault in baseline.solo_samples}
+        self.rates: dict[str, DecayingRate] = {}
+        """The request rate at each node."""
+        self.participant_rate = 0.0
+        """The participants per second that the endpoint can get while it has work."""
+        self._outage_until_ms = 0.0
+        self.breaker = BreakerDetector(space, baseline)
+        self.noisy = baseline.is_noisy
+        self._sets_outdated = True
+        self._evaluated_trials = 0
+        # The share of requests that reach a fault's proxy, if it is small.
+        self._reach_by_fault: dict[int, float] = {}
+        # Coverage trials wait here so that the hold tests observe them in the order of issue.
+        self._unobserved: deque[tuple[Trial, list[tuple[FaultSet, SetEvidence]]]] = deque()
+        self._sets_by_trial: dict[Trial, list[tuple[FaultSet, SetEvidence]]] = {}
+        self._recent_failures: deque[FaultSet] = deque(maxlen=_KEPT_FAILURES)
+
+    @property
+    def accepts_faults(self) -> bool:
+        """Whether the baseline is measured and healthy, so that requests may get faults."""
+        return self.baseline.controls >= INITIAL_CONTROLS and not self.baseline.is_unhealthy
+
+    @property
+    def awaits_baseline(self) -> bool:
+        """Whether the baseline is still being measured, and the endpoint has enough traffic to wait for that."""
+        has_traffic = (
+            self.baseline.non_participants > _MAX_STRAY_REQUESTS and self.participant_rate >= MIN_PARTICIPANT_RATE
+        )
+        return self.baseline.controls < INITIAL_CONTROLS and has_traffic
+
+    def is_paused(self, now_ms: float) -> bool:
+        """Return whether faults are paused, because requests without any are failing or meeting an open breaker."""
+        return now_ms < max(self._outage_until_ms, self.breaker.paused_until_ms)
+
+    def request_rate(self, now_ms: float) -> float:
+        """Return the recent requests per second, summed over all nodes."""
+        return sum(rate.per_second(now_ms) for rate in self.rates.values())
+
+    def is_open(self, faults: FaultSet, evidence: SetEvidence) -> bool:
+        """Return whether a set needs more trials. Triples and suspicious sets are only screened, not proven to hold."""
+        if evidence.holds or evidence.reason_to_stop(self.noisy):
+            return False
+        if len(faults) > 2 or (self.space.suspicious.sets and self.space.suspicious.matches(faults)):
+            return evidence.touched - evidence.failed < SCREENING_TRIALS
+        return True
+
+    def undecided_reason(self, evidence: SetEvidence) -> UndecidedReason:
+        """Return why a set that does not hold would be undecided if the search ended now."""
+        reason = evidence.reason_to_stop(self.noisy) or UndecidedReason.RARE
+        # Requests that fail early reach no proxy, so more traffic would not help.
+        failing = self.baseline.is_unhealthy or (self.noisy and reason is UndecidedReason.RARE)
+        return UndecidedReason.FAILS_SOMETIMES if failing else reason
+
+    def update_sets(self) -> None:
+        """Recompute the fault sets if the call graph has changed."""
+        if self._sets_outdated and self.baseline.controls >= INITIAL_CONTROLS:
+            self._sets_outdated = False
+            self.evidence = {
+                faults: self.evidence.get(faults)
+                or SetEvidence(has_global_fault=self.space.global_fault_in(faults) is not None)
+                for faults in islice(self.call_graph.feasible_sets(), MAX_SETS)
+            }
+            self.sets_version += 1
+
+    def assume_reached(self, proxy: str) -> None:
+        """Assume that all requests reach a proxy at which they cannot be identified."""
+        if self.call_graph.routes.get(proxy) != [()]:
+            self.call_graph.routes[proxy] = [()]
+            self._sets_outdated = True
+
+    def record_non_participants(self, now_ms: float, requests: int, failed: int) -> None:
+        """Count requests without a trial token. A burst of failures among them invalidates the surrounding trials."""
+        if self.baseline.record_non_participants(requests, failed):
+            self._outage_until_ms = now_ms + _OUTAGE_MARGIN_MS
+            for trial, _ in reversed(self._unobserved):
+                if trial.issued_ms < now_ms - _OUTAGE_MARGIN_MS:
+                    break
+                trial.during_outage = True
+
+    def on_trial_issued(self, trial: Trial) -> None:
+        """Register a new coverage trial with the evidence of each set that it includes."""
+        if trial.purpose is TrialPurpose.COVERAGE and trial.faults:
+            sets = [
+                (subset, self.evidence[subset])
+                for subset in subsets(trial.faults, self.space.exploration.at_once)
+                if subset in self.evidence
+            ]
+            for _, evidence in sets:
+                evidence.in_flight += 1
+            if trial.faults in self.evidence:
+                self.evidence[trial.faults].solo_in_flight += 1
+            self._unobserved.append((trial, sets))
+            self._sets_by_trial[trial] = sets
+
+    def on_trial_closed(self, trial: Trial) -> None:
+        """Learn from a closed trial, whose `touched` must already be set."""
+        sets = self._sets_by_trial.pop(trial, [])
+        for faults, evidence in sets:
+            evidence.in_flight -= 1
+            if faults == trial.faults:
+                evidence.solo_in_flight -= 1
+        if trial.outcome is not None and not trial.discarded:
+            is_control = trial.purpose is TrialPurpose.COVERAGE and not trial.faults
+            trial.outcome = self.baseline.reclassify(trial.outcome, control=is_control)
+            trial.discarded = self.breaker.observe(trial)
+        if trial.purpose is TrialPurpose.DIAGNOSTIC:
+            self.triage.on_diagnostic_closed(trial)
+            self.call_graph.on_diagnostic_closed(trial)
+        if (
+            trial.outcome is not None
+            and not trial.discarded
+            and not trial.during_outage
+            and trial.purpose is not TrialPurpose.MONITORING
+        ):
+            self._evaluate(trial, trial.outcome, sets)
+        else:
+            sets.clear()
+        self._advance_hold_tests()
+
+    def _advance_hold_tests(self) -> None:
+        """Feed closed trials to the hold tests in the order of issue, stopping at the first one still in flight."""
+        while self._unobserved and self._unobserved[0][0] not in self._sets_by_trial:
+            trial, sets = self._unobserved.popleft()
+            if not trial.during_outage:
+                for _, evidence in sets:
+                    evidence.observe(trial.counts_as_failure, self.space.hold_threshold, trial.baseline_rate)
+
+    def _evaluate(self, trial: Trial, outcome: TrialOutcome, sets: list[tuple[FaultSet, SetEvidence]]) -> None:
+        """Count a valid trial, and reduce `sets` in place to those whose hold tests must observe it."""
+        baseline = self.baseline
+        touched = trial.touched
+        failed = outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
+        suspicious = (
+            outcome.result is ResponseClass.LOOKS_WRONG
+            and baseline.suspicious_rate < MAJORITY
+            and not self.space.suspicious.matches(touched)
+        )
+        baseline_rate = baseline.conservative_suspicious_rate
+        trial.counts_as_failure = failed or suspicious
+        trial.baseline_rate = baseline_rate if suspicious else 0.0
+        self.history.add(touched, trial.calls, failed or suspicious)
+        self._sets_outdated |= self.call_graph.learn(trial, self.history)
+        self._evaluated_trials += 1
+        if self._evaluated_trials % _REVIEW_INTERVAL_TRIALS == 0:
+            self._review_call_graph()
+        self._measure(trial, outcome)
+        if self.space.broken.matches(touched):
+            sets.clear()
+            return
+        if touched:
+            self.triage.record(touched, failed, suspicious, baseline.failure_rate)
+        for faults, evidence in sets:
+            evidence.issued += 1
+            if not self._reach_by_fault.keys().isdisjoint(faults):
+                evidence.reach_probability = prod(self._reach_by_fault.get(fault, 1.0) for fault in faults)
+            if faults == touched and not trial.counts_as_failure:
+                evidence.solo_successes += 1
+            elif faults == trial.faults:
+                evidence.solo_misses += 1
+        if touched != trial.faults:
+            sets[:] = [(faults, evidence) for faults, evidence in sets if is_subset(faults, touched)]
+        for _, evidence in sets:
+            evidence.touched += 1
+            evidence.failed += failed
+            evidence.suspicious += suspicious
+            evidence.expected_suspicious += baseline_rate
+            evidence.streak = 0 if trial.counts_as_failure and not trial.baseline_rate else evidence.streak + 1
+        if failed and sets:
+            self._recent_failures.append(touched)
+
+    def _review_call_graph(self) -> None:
+        """Correct the routes that were learned by coincidence."""
+        space = self.space
+        graph = self.call_graph
+        history = self.history
+        self._sets_outdated |= graph.detect_caches(history)
+        self._sets_outdated |= graph.detect_fallbacks(graph.rarely_reached(history), history)
+        self._sets_outdated |= graph.prune_routes(history)
+        self._reach_by_fault = {
+            fault: share for proxy, share in graph.rarely_reached(history).items() for fault in space.faults_at[proxy]
+        }
+
+    def _measure(self, trial: Trial, outcome: TrialOutcome) -> None:
+        """Update the baseline from a control trial, or a fault's latency from a trial in which it was alone."""
+        baseline = self.baseline
+        if not trial.faults:
+            baseline.record_control(trial, outcome.result, outcome.duration_ms)
+            if baseline.is_noisy != self.noisy:
+                self.noisy = baseline.is_noisy
+                self.sets_version += 1
+        elif trial.touched == trial.faults and len(trial.faults) <= self.space.exploration.at_once:
+            for fault in trial.faults:
+                proxy = self.space.proxy_of[fault]
+                route = without_fault(trial.faults, fault)
+                if route in self.call_graph.routes.get(proxy, ()):
+                    route_ms = baseline.median_ms + sum(self.extra_ms.get(other, 0.0) for other in route)
+                    baseline.record_solo_trial(fault, outcome.duration_ms - route_ms, trial.calls.get(proxy, 0))
+                    self.extra_ms[fault] = baseline.extra_ms(fault)
+
+    def on_weak_spot(self, weak_spot: FaultSet) -> None:
+        """Drop the supersets of a new weak spot, and stop counting its failures against the other faults involved."""
+        for touched in [faults for faults in self._recent_failures if is_subset(weak_spot, faults)]:
+            self._recent_failures.remove(touched)
+            for subset in subsets(touched, self.space.exploration.at_once):
+                if (evidence := self.evidence.get(subset)) is not None and evidence.failed:
+                    evidence.issued -= 1
+                    evidence.touched -= 1
+                    evidence.failed -= 1
+        self.evidence = {
+            faults: evidence for faults, evidence in self.evidence.items() if not is_subset(weak_spot, faults)
+        }
+        self.sets_version += 1

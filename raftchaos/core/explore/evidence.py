@@ -1,0 +1,149 @@
+"""The evidence that one set of faults is harmless at one endpoint.
+
+A set *touches* a request that carries it and reaches the proxies of all its faults. The set *holds* when its hold test
+(`raftchaos.core.evaluation.paired_test`) is significant and it has also passed in a few *solo* trials, which no other fault
+touched. Solo trials are needed because another fault may mask the set's effect, or be the only way to its proxies.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from raftchaos.core.evaluation.paired_test import INITIAL_HOLD_E_VALUE, SUCCESS_FACTOR, e_value_after_failure
+from raftchaos.model.weak_spots import UndecidedReason
+
+SCREENING_TRIALS: Final = 8
+"""The number of successful trials after which a set is unlikely to be a weak spot."""
+_SOLO_SUCCESSES: Final = 3
+_SOLO_SUCCESSES_WITH_GLOBAL_FAULT: Final = 12
+_SOLO_TRIALS_BEGIN_AFTER: Final = 4 * SCREENING_TRIALS
+"""The number of touched requests before a set gets solo trials. Until then, full trials find weak spots sooner."""
+_EXPECTED_TOUCHES_TO_RULE_OUT: Final = 5
+"""If a set should have touched this many requests by chance and has touched none, it is assumed that it never will."""
+
+# A set remains undecided when it exceeds one of the following limits.
+_MAX_TOUCHED: Final = 500
+_MAX_TOUCHED_IF_NOISY: Final = 30
+_EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS: Final = 30
+_MAX_EXTRA_TOUCHED: Final = 1000
+_MAX_FAILURES: Final = 20
+_MAX_FAILURE_RATE: Final = 0.07
+_MAX_SOLO_MISSES_PER_SUCCESS: Final = 40
+_MAX_ISSUED: Final = 1000
+_MAX_ISSUED_WITHOUT_TOUCH: Final = 40
+_MAX_ISSUED_PER_TOUCH: Final = 7
+_CACHE_ALLOWANCE: Final = 4
+"""The factor on the limits for issued trials if few requests reach the set's proxies, as behind a cache."""
+
+
+class SetEvidence(Struct, array_like=True, gc=False):
+    """The counts of the coverage trials that included a set, and the state of its hold test."""
+
+    issued: int = 0
+    """The number of evaluated trials that included the set, whether it touched their requests or not."""
+    touched: int = 0
+    failed: int = 0
+    suspicious: int = 0
+    """The number of suspicious responses."""
+    streak: int = 0
+    """The number of consecutive successes."""
+    e_value: float = INITIAL_HOLD_E_VALUE
+    observed_failures: int = 0
+    is_significant: bool = False
+    solo_successes: int = 0
+    """The number of successful requests that this set touched and no other fault did."""
+    solo_misses: int = 0
+    """The number of trials with exactly this set that failed, or that it did not touch."""
+    in_flight: int = 0
+    """The number of unclosed trials that include the set."""
+    solo_in_flight: int = 0
+    expected_suspicious: float = 0.0
+    """The number of suspicious responses that would be expected without faults."""
+    reach_probability: float = 1.0
+    """The probability that a request reaches all of the set's proxies, assuming that they are independent. It is below
+    1 only if few requests reach one of them whatever their faults are, as behind a cache.
+    """
+    has_global_fault: bool = False
+    """Whether the set includes a global fault. It cannot be observed whether other faults keep a request from that one.
+    """
+
+    def observe(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
+        """Update the hold test with a request that the set touched.
+
+        Requests must be observed in the order in which their trials were issued. In order of completion, slow failures
+        would be counted too late.
+        """
+        if self.is_significant:
+            return
+        if failed:
+            self.observed_failures += 1
+            self.e_value = e_value_after_failure(self.e_value, self.observed_failures, baseline_rate)
+        else:
+            self.e_value *= SUCCESS_FACTOR
+            self.is_significant = self.e_value >= threshold
+
+    @property
+    def _missing_solo_successes(self) -> int:
+        required = _SOLO_SUCCESSES_WITH_GLOBAL_FAULT if self.has_global_fault else _SOLO_SUCCESSES
+        return required - self.solo_successes
+
+    @property
+    def holds(self) -> bool:
+        """Whether the hold test is significant, and the set has passed enough solo trials."""
+        return self.is_significant and self._missing_solo_successes <= 0
+
+    @property
+    def needs_solo_trial(self) -> bool:
+        """Whether the set's next trial should have no other faults."""
+        return self.touched >= _SOLO_TRIALS_BEGIN_AFTER and self.solo_in_flight < self._missing_solo_successes
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether the set hardly touches a request without help from another fault. Valid once trials have stopped."""
+        if not self.touched:
+            return self.issued * self.reach_probability >= _EXPECTED_TOUCHES_TO_RULE_OUT
+        return self.is_significant and not self.failed and self.suspicious <= 2 * self.expected_suspicious
+
+    @property
+    def examined(self) -> float:
+        """The number of trials that the set has had, in which a trial that it did not touch counts as a third."""
+        return self.touched + self.in_flight + (self.issued - self.touched) / 3
+
+    @property
+    def has_capacity(self) -> bool:
+        """Whether another trial may include the set.
+
+        As in TCP's slow start, the number of trials in flight doubles with each round trip. A weak spot therefore fails
+        about once before it is suspected, however fast requests arrive.
+        """
+        return self.in_flight <= self.touched - self.failed + (self.issued - self.touched) // 2
+
+    def reason_to_stop(self, noisy: bool) -> UndecidedReason:
+        """Return why more trials of the set are not worthwhile, or `UndecidedReason.NONE` if they are.
+
+        Args:
+            noisy: Whether too many of the endpoint's requests fail without any fault.
+        """
+        allowance = _CACHE_ALLOWANCE if self.reach_probability < 1 else 1
+        if self.is_significant:
+            max_solo_misses = allowance * _MAX_SOLO_MISSES_PER_SUCCESS * (1 + self.solo_successes)
+            return UndecidedReason.RARE if self.solo_misses > max_solo_misses else UndecidedReason.NONE
+
+        failures = self.failed + max(0.0, self.suspicious - self.expected_suspicious)
+        fails_too_often = (
+            failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched and self.e_value < 1
+        )
+        extra_touched = min(_MAX_EXTRA_TOUCHED, _EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS * self.expected_suspicious)
+        max_touched = _MAX_TOUCHED_IF_NOISY if noisy else _MAX_TOUCHED + extra_touched
+        if self.touched >= max_touched or fails_too_often:
+            return UndecidedReason.ERROR_TEXT if self.suspicious > self.failed else UndecidedReason.FAILS_SOMETIMES
+
+        # A set that has touched nothing continues until chance is ruled out, if that is possible within the limit.
+        expected_touches = self.issued * self.reach_probability
+        attainable_touches = allowance * _MAX_ISSUED * self.reach_probability
+        if not self.touched and expected_touches < _EXPECTED_TOUCHES_TO_RULE_OUT <= attainable_touches:
+            return UndecidedReason.NONE
+        max_issued = allowance * min(_MAX_ISSUED, _MAX_ISSUED_WITHOUT_TOUCH + _MAX_ISSUED_PER_TOUCH * self.touched)
+        return UndecidedReason.RARE if self.issued > max_issued else UndecidedReason.NONE

@@ -1,0 +1,230 @@
+"""Schedules global faults, and tests whether one of them breaks the service by itself.
+
+A *global fault* cannot be limited to single requests, so it affects all of them. The scheduler alternates between
+*phases* with one global fault and phases with none, each of random length.
+
+If requests start to fail under a global fault alone, its phase ends at once and a *randomization test* begins. Each
+block of that test has several short periods, of which one is chosen at random to have the fault. This confirms the weak
+spot while exposing all requests for only a few seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from raftchaos.core.evaluation.paired_test import randomization_e_value, rejection_threshold
+from raftchaos.core.explore.confirmation import ArmCounts
+from raftchaos.core.explore.messages import ResponseClass
+from raftchaos.core.explore.rng import SeededRandom
+from raftchaos.core.explore.trial_tracker import Trial
+from raftchaos.model.weak_spots import Exploration
+
+_PROPAGATION_MS: Final = 750
+"""The time until a change of the global fault has reached all nodes."""
+_MAX_PHASE_MS: Final = 20_000
+_MAX_TOTAL_ACTIVE_MS: Final = 300_000
+"""The longest time for which one global fault is active, summed over all phases."""
+_DEFAULT_DRAIN_MS: Final = 500
+_MAX_DRAIN_MS: Final = 9_000
+_DEFAULT_OVERDUE_MS: Final = 5_000
+
+# A CUSUM detector ends a phase when the failures exceed the expected number by the threshold.
+_ALARM_THRESHOLD: Final = 3.0
+_ALARM_RATE_MARGIN: Final = 0.04
+_ALARM_BACKGROUND_FACTOR: Final = 1.5
+_OVERDUE_ASSIGNMENTS_FOR_ALARM: Final = 3
+"""The trials of one or two assignments may simply have been lost."""
+
+_PERIODS_PER_BLOCK: Final = 8
+_MAX_PERIOD_MS: Final = 10_000.0
+_PERIOD_GAP_MS: Final = 300
+_MAX_TEST_BLOCKS: Final = 8
+_MIN_GROWTH_PER_BLOCK: Final = 1.5
+"""A test is abandoned when its e-value falls below half of what this growth per block would give."""
+_MAX_ABANDONED_TESTS: Final = 2
+_NOISY_TEST_WEIGHT: Final = 0.25
+"""The weight of an abandoned test in which requests also failed without the fault, as on a busy machine."""
+
+
+class RandomizationTest(Struct, array_like=True):
+    """The test of one global fault by itself, as it is checkpointed for the next leader."""
+
+    fault: int
+    endpoint: str
+    number: int
+    period_ms: float
+    arms: tuple[ArmCounts, ArmCounts]
+    """The requests with the fault, and those without it."""
+    e_value: float = 1.0
+    blocks: int = 0
+
+    @property
+    def is_significant(self) -> bool:
+        """Whether the fault is proven to break the service."""
+        return self.e_value >= rejection_threshold(self.number)
+
+    @property
+    def is_futile(self) -> bool:
+        """Whether the test should be abandoned without a finding."""
+        lags_behind = self.e_value < 0.5 * _MIN_GROWTH_PER_BLOCK**self.blocks
+        return not self.is_significant and (lags_behind or self.blocks >= _MAX_TEST_BLOCKS)
+
+
+class GlobalFaultState(Struct, array_like=True):
+    """The state of the scheduler that is checkpointed for the next leader."""
+
+    active_ms: dict[int, float] = {}
+    abandoned_tests: dict[int, float] = {}
+    """The weighted number of each fault's tests that ended without a finding."""
+    test: RandomizationTest | None = None
+
+
+class GlobalFaultScheduler:
+    """The state machine of the phases, and of the randomization tests that interrupt them."""
+
+    def __init__(self, state: GlobalFaultState, rng: SeededRandom, exploration: Exploration) -> None:
+        self.state = state
+        self.active: int | None = None
+        """The global fault that is active now, if any."""
+        self._rng = rng
+        self._tolerance = exploration.error_share
+        # Before a switch, the trials in flight get this much time to finish.
+        self._drain_ms = min(_MAX_DRAIN_MS, exploration.late_ms or _DEFAULT_DRAIN_MS)
+        self._overdue_ms = (exploration.late_ms or _DEFAULT_OVERDUE_MS) + _PROPAGATION_MS
+        self._phase_started_ms = self._steady_from_ms = self._until_ms = self._now_ms = 0.0
+        # This holds the time of the next switch, and the global fault that follows it.
+        self._pending_switch: tuple[float, int | None] | None = None
+        self._cusum: dict[str, float] = {}
+        self._periods: list[list[Trial]] = []
+        self._faulty_period = 0
+
+    def is_steady(self, now_ms: float) -> bool:
+        """Return whether a request that starts now is certain to stay within the current phase."""
+        return now_ms >= self._steady_from_ms and self._pending_switch is None and self.state.test is None
+
+    def is_exhausted(self, fault: int) -> bool:
+        """Return whether a global fault has used up its time or its tests, and gets no more phases."""
+        return (
+            self.state.active_ms.get(fault, 0) >= _MAX_TOTAL_ACTIVE_MS
+            or self.state.abandoned_tests.get(fault, 0) >= _MAX_ABANDONED_TESTS
+        )
+
+    def on_node_out_of_sync(self, now_ms: float) -> None:
+        """Postpone the steady part of the phase, because a node lacks the active global fault."""
+        self._steady_from_ms = max(self._steady_from_ms, now_ms + _PROPAGATION_MS / 2)
+
+    def advance(self, now_ms: float, waiting: list[int], has_work: Callable[[int | None], bool]) -> bool:
+        """Advance to `now_ms`, and return whether the phase changed, which invalidates the trials in flight.
+
+        Args:
+            now_ms: The search's current time.
+            waiting: The global faults that need further phases.
+            has_work: Returns whether there is work under a given global fault, or under none.
+        """
+        if self.active is not None:
+            self.state.active_ms[self.active] = self.state.active_ms.get(self.active, 0) + now_ms - self._now_ms
+        self._now_ms = now_ms
+        if self.state.test is not None:
+            self._advance_test(now_ms, self.state.test)
+        elif self._pending_switch is not None:
+            switch_ms, next_fault = self._pending_switch
+            if now_ms >= switch_ms:
+                self._switch(now_ms, next_fault)
+                return True
+        elif self.active is not None:
+            if now_ms >= self._until_ms or self.active not in waiting:
+                self._pending_switch = now_ms + self._drain_ms, None
+        elif waiting and now_ms >= self._steady_from_ms and (now_ms >= self._until_ms or not has_work(None)):
+            self._pending_switch = now_ms + self._drain_ms, waiting[self._rng.below(len(waiting))]
+        return False
+
+    def _switch(self, now_ms: float, global_fault: int | None) -> None:
+        self.active = global_fault
+        self._pending_switch = None
+        self._cusum = {}
+        self._phase_started_ms = now_ms
+        # The end of a fault takes longer to settle, because the service must reconnect.
+        self._steady_from_ms = now_ms + _PROPAGATION_MS * (2 if global_fault is None else 1)
+        self._until_ms = now_ms + _MAX_PHASE_MS / 2 + self._rng.below(_MAX_PHASE_MS // 2)
+
+    def detect_failures(self, endpoint: str, requests: int, failed: int, background_rate: float) -> bool:
+        """Count requests that had only the active global fault, and return whether too many of them fail."""
+        if self.active is None or self.state.test is not None:
+            return False
+        expected_rate = self._tolerance + _ALARM_RATE_MARGIN + _ALARM_BACKGROUND_FACTOR * background_rate
+        excess = self._cusum.get(endpoint, 0.0) + failed - expected_rate * requests
+        self._cusum[endpoint] = max(0.0, excess)
+        return excess >= _ALARM_THRESHOLD
+
+    def find_hanging_endpoint(self, now_ms: float, in_flight: Iterable[Trial]) -> str | None:
+        """Return an endpoint whose trials with only the active global fault do not finish, if there is one."""
+        if self.active is None or self.state.test is not None:
+            return None
+        issue_times: dict[str, set[float]] = {}
+        for trial in in_flight:
+            if trial.faults == (self.active,) and not trial.outcome and now_ms - trial.issued_ms > self._overdue_ms:
+                issue_times.setdefault(trial.endpoint, set()).add(trial.issued_ms)
+        return next((name for name, times in issue_times.items() if len(times) >= _OVERDUE_ASSIGNMENTS_FOR_ALARM), None)
+
+    def end_phase(self, now_ms: float) -> None:
+        """End the current phase at once, even if a previous leader started it."""
+        self._switch(now_ms, None)
+        self._periods = []
+        self._until_ms = self._steady_from_ms
+
+    def start_test(self, now_ms: float, fault: int, endpoint: str, test_number: int, min_period_ms: float) -> None:
+        """End the current phase at once, and start a randomization test of its fault."""
+        time_to_failure_ms = min(now_ms - self._phase_started_ms, self._drain_ms + _PROPAGATION_MS)
+        period_ms = min(_MAX_PERIOD_MS, max(min_period_ms, time_to_failure_ms))
+        self.state.test = RandomizationTest(
+            fault, endpoint, test_number, period_ms, (ArmCounts((fault,)), ArmCounts(()))
+        )
+        self.end_phase(now_ms)
+
+    def on_trial_issued(self, now_ms: float, trial: Trial) -> None:
+        """Add a new trial to the current period of the randomization test, if one is running at its endpoint."""
+        test = self.state.test
+        if test and self._periods and trial.endpoint == test.endpoint and now_ms < self._until_ms - _PERIOD_GAP_MS:
+            self._periods[-1].append(trial)
+
+    def _advance_test(self, now_ms: float, test: RandomizationTest) -> None:
+        """Start the next period when the current one is over, and observe the block once all its trials are closed."""
+        if now_ms >= self._until_ms - _PERIOD_GAP_MS:
+            self.active = None
+        if now_ms < self._until_ms:
+            return
+        if len(self._periods) < _PERIODS_PER_BLOCK:
+            if not self._periods:
+                self._faulty_period = self._rng.below(_PERIODS_PER_BLOCK)
+            self.active = test.fault if len(self._periods) == self._faulty_period else None
+            self._periods.append([])
+            self._until_ms = now_ms + test.period_ms + _PERIOD_GAP_MS
+        elif all(trial.closed for period in self._periods for trial in period):
+            self._observe_block(test)
+
+    def _observe_block(self, test: RandomizationTest) -> None:
+        with_fault_arm, without_fault_arm = test.arms
+        excess_failure_rates = []
+        for index, period in enumerate(self._periods):
+            arm = with_fault_arm if index == self._faulty_period else without_fault_arm
+            outcomes = [trial.outcome for trial in period if trial.outcome]
+            failures = 0
+            for outcome in outcomes:
+                failed = outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
+                arm.add(outcome, failed)
+                failures += failed
+            excess_failure_rates.append(max(0.0, failures / max(1, len(outcomes)) - self._tolerance))
+        test.e_value *= randomization_e_value(excess_failure_rates, self._faulty_period)
+        test.blocks += 1
+        self._periods = []
+
+    def conclude_test(self, now_ms: float, test: RandomizationTest) -> None:
+        """End a randomization test that has become significant or futile."""
+        if test.is_futile:
+            weight = _NOISY_TEST_WEIGHT if test.arms[1].failed else 1.0
+            self.state.abandoned_tests[test.fault] = self.state.abandoned_tests.get(test.fault, 0) + weight
+        self.state.test = None
+        self._switch(now_ms, None)

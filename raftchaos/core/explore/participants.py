@@ -1,0 +1,87 @@
+"""Decides which nodes take part in a search for weak spots, and how long to wait for missing ones.
+
+Each node takes part with those of the search's proxies that it runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from raftchaos.core.fsm import results
+from raftchaos.core.fsm.progress import UNSETTLED_STATES, Progress, SlotState
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.hints import RunCommand
+from raftchaos.model.nodes import Node
+from raftchaos.model.runs import PROXY_TARGET_PREFIX, Run, RunStatus
+from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.tasks import Task
+from raftchaos.model.weak_spots import Exploration
+
+_RECOVERY_TIMEOUT_MS: Final = 60_000
+"""The time allowed for a peer to restart, or for a lost node to return."""
+_START_TIMEOUT_MS: Final = 10_000
+"""The time allowed for a healthy node to start its run."""
+
+
+def _proxy_names(exploration: Exploration) -> set[str]:
+    return {exploration.entry, *(candidate.proxy for candidate in exploration.candidates)}
+
+
+def participating_nodes(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
+    """Return the named nodes that run one of the search's proxies. A search without a header needs no entry."""
+    needed = _proxy_names(exploration) - ({exploration.entry} if exploration.is_sequential else set())
+    return tuple(name for name in names if not needed.isdisjoint(nodes[name].proxies))
+
+
+def check_proxies_exist(
+    nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration
+) -> list[CommandResult]:
+    """Return a refusal if the search needs a proxy that none of the named nodes runs, and otherwise an empty list."""
+    available = {proxy for name in names for proxy in nodes[name].proxies}
+    missing = sorted(_proxy_names(exploration) - available)
+    if not missing:
+        return []
+    alternatives = f"they have: {results.join_names(sorted(available))}" if available else "they have none"
+    message = f"no target of the search has the proxy {results.join_names(missing)} ({alternatives})"
+    hint = RunCommand("correct the name or targetNodes, or add the proxy", "raftchaos proxy add")
+    return [results.refuse(results.REFUSED, message, hint=hint)]
+
+
+def absent_proxies(exploration: Exploration, runs: Iterable[Run]) -> tuple[str, ...]:
+    """Return the sorted names of the search's proxies that are currently active on no node."""
+    active = {
+        name.removeprefix(PROXY_TARGET_PREFIX) for run in runs if run.status is RunStatus.ACTIVE for name in run.targets
+    }
+    return tuple(sorted(_proxy_names(exploration) - active))
+
+
+def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
+    """Return whether the leader may assign trials now.
+
+    The proxies of a missing node would appear to be unused. The search therefore waits briefly for a node that is
+    about to start, and longer for a lost node whose proxies no other node runs.
+    """
+    if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or task.searched.over:
+        return False
+    starting = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
+    if any(now_ms - run.planned_ms < _START_TIMEOUT_MS for run in starting):
+        return False
+    last_loss_ms = max((run.ended_ms for run in runs), default=0)
+    return now_ms - last_loss_ms >= _RECOVERY_TIMEOUT_MS or not absent_proxies(task.orchestration.explore, runs)
+
+
+def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:
+    """Return whether all nodes that run the entry proxy have dropped out, and none has returned in time."""
+    task = progress.task
+    assert task.orchestration.explore is not None
+    entry = task.orchestration.explore.entry
+    entry_nodes = [name for name in task.targets if name in state.nodes and entry in state.nodes[name].proxies]
+    unsettled = {name: slot for name in entry_nodes if (slot := progress.state(0, name)) in UNSETTLED_STATES}
+    if any(slot is SlotState.OPEN or state.nodes[name].schedulable for name, slot in unsettled.items()):
+        return False
+    if not unsettled:
+        return True
+    run_ends_ms = (run.ended_ms for run in progress.runs if run.node in unsettled)
+    return now_ms - max(task.started_ms, task.resting_ms, state.leader_ms, *run_ends_ms) >= _RECOVERY_TIMEOUT_MS

@@ -1,0 +1,283 @@
+"""Chooses the faults of an endpoint's next coverage trial.
+
+A set of faults is *open* while it needs more trials. The sampler takes the least examined open set from a priority
+queue, and then greedily adds the faults that cover the most open pairs, as in the construction of a covering array. It
+stops before the trial becomes likely to fail or to be late, so that one successful request is evidence for many sets.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from heapq import heapify, heappop, heappush
+from math import inf
+from typing import Final
+
+from raftchaos.core.explore.baseline import MIN_SOLO_SAMPLES
+from raftchaos.core.explore.endpoint import EndpointState
+from raftchaos.core.explore.evidence import SCREENING_TRIALS, SetEvidence
+from raftchaos.core.explore.fault_sets import FaultSetIndex, subsets, with_fault
+from raftchaos.core.explore.outcome_history import PRIOR_ODDS, STREAK_LIKELIHOOD
+from raftchaos.core.explore.rng import SeededRandom
+from raftchaos.model.weak_spots import FaultSet
+
+_MAX_FAILURE_RISK: Final = 0.3
+"""The highest acceptable probability that a trial fails, estimated from the evidence on its faults and pairs."""
+_MAX_LATENCY_SHARE: Final = 0.8
+"""The share of the latency limit that a trial is allowed to use, estimated from the delay of each fault."""
+_NEGLIGIBLE_LATENCY_SHARE: Final = 0.02
+"""A fault that adds at most this share of the latency limit fits into a trial as long as any time remains."""
+_MAX_THROTTLED_SETS: Final = 40
+"""The number of throttled sets after which the sampler stops looking for another one for this assignment."""
+_MAX_UNUSED_SETS: Final = 32
+_LIKELY_WEAK_SPOT_BOOST: Final = 6
+_MEASUREMENT_INTERVAL: Final = 8
+"""One in this many trials measures the latency of a single fault, as long as any lacks samples."""
+_TIE_BREAKER_BITS: Final = 20
+_RANK_TOLERANCE: Final = 0.1
+"""The relative and absolute amount by which a queued rank may be outdated before the set is queued again."""
+
+_QueueEntry = tuple[float, int, FaultSet]
+"""A set's rank (the lowest is sampled first), a tie breaker that prefers small sets, and the set."""
+
+
+class FaultSampler:
+    """The open sets of one endpoint, in one priority queue for each global fault and one for no global fault."""
+
+    def __init__(self, endpoint: EndpointState, rng: SeededRandom) -> None:
+        self.endpoint = endpoint
+        self._rng = rng
+        self._sets_version = -1
+        self._queues: dict[int | None, list[_QueueEntry]] = {}
+        self._suspects = FaultSetIndex()
+        self._blocked: list[_QueueEntry] = []  # These contain a suspected set.
+        self._throttled: list[_QueueEntry] = []  # These have too many trials in flight.
+        self._sample_count = 0
+        self.unused_sets: deque[FaultSet] = deque(maxlen=_MAX_UNUSED_SETS)
+        """The sets of trials that came back unused, which are issued again first."""
+
+    def prepare(self, suspects: set[FaultSet]) -> None:
+        """Update the queues before an assignment is built. Sets that contain one of `suspects` are not sampled."""
+        endpoint = self.endpoint
+        requeued = self._throttled
+        self._throttled = []
+        if suspects != set(self._suspects.sets):
+            self._suspects = FaultSetIndex(sorted(suspects))
+            requeued = requeued + self._blocked
+            self._blocked = []
+        for entry in requeued:
+            heappush(self._queues[endpoint.space.global_fault_in(entry[2])], entry)
+        if self._sets_version != endpoint.sets_version:
+            self._sets_version = endpoint.sets_version
+            self._queues = {}
+            self._blocked = []
+            for faults, evidence in endpoint.evidence.items():
+                if endpoint.is_open(faults, evidence):
+                    self._queues.setdefault(endpoint.space.global_fault_in(faults), []).append(
+                        self._queue_entry(faults, evidence)
+                    )
+            for queue in self._queues.values():
+                heapify(queue)
+
+    def _queue_entry(self, faults: FaultSet, evidence: SetEvidence) -> _QueueEntry:
+        tie_breaker = len(faults) << _TIE_BREAKER_BITS | self._rng.below(1 << _TIE_BREAKER_BITS)
+        return self._rank(faults, evidence), tie_breaker, faults
+
+    def _rank(self, faults: FaultSet, evidence: SetEvidence, extra_trials: int = 0) -> float:
+        """Return how well a set has been examined, discounted if it is a likely weak spot.
+
+        The likeliest weak spots are sets that break a fallback, and sets whose delays add up to too much.
+        """
+        endpoint = self.endpoint
+        examined = evidence.examined + extra_trials
+        if len(faults) == 1 or evidence.streak >= SCREENING_TRIALS:
+            return examined
+        expected_ms = endpoint.baseline.median_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
+        is_slow = expected_ms > _MAX_LATENCY_SHARE * (endpoint.space.exploration.late_ms or inf)
+        if is_slow or not all(endpoint.call_graph.leads_to((), fault) for fault in faults):
+            return examined / _LIKELY_WEAK_SPOT_BOOST
+        return examined
+
+    def has_open_sets(self, global_fault: int | None) -> bool:
+        """Return whether any set needs trials under this global fault."""
+        queue = self._queues.get(global_fault, [])
+        endpoint = self.endpoint
+        while queue and not self._is_open(queue[0][2]):
+            heappop(queue)
+        deferred = (faults for _, _, faults in (*self._throttled, *self._blocked))
+        return bool(queue) or any(
+            endpoint.space.global_fault_in(faults) == global_fault and self._is_open(faults) for faults in deferred
+        )
+
+    def _is_open(self, faults: FaultSet) -> bool:
+        evidence = self.endpoint.evidence.get(faults)
+        return evidence is not None and self.endpoint.is_open(faults, evidence)
+
+    def lowest_rank(self, global_fault: int | None) -> float:
+        """Return roughly how many trials the least examined open set has had under this global fault."""
+        queue = self._queues.get(global_fault)
+        return queue[0][0] if queue else 0.0
+
+    def is_screened(self, global_fault: int | None) -> bool:
+        """Return whether all sets under this global fault have had enough trials to make a weak spot unlikely."""
+        endpoint = self.endpoint
+        return not any(
+            evidence.touched < SCREENING_TRIALS
+            and endpoint.space.global_fault_in(faults) == global_fault
+            and endpoint.is_open(faults, evidence)
+            for faults, evidence in endpoint.evidence.items()
+        )
+
+    def sample(self, global_fault: int | None, control_interval: int) -> FaultSet:
+        """Return the faults of the next trial, including the active global fault.
+
+        On average, one trial in `control_interval` gets no other fault.
+        """
+        endpoint = self.endpoint
+        control = () if global_fault is None else (global_fault,)
+        self._sample_count += 1
+        if self._rng.below(control_interval) == 0:
+            return control
+        while self.unused_sets:
+            faults = self.unused_sets.popleft()
+            if (
+                endpoint.space.global_fault_in(faults) == global_fault
+                and self._is_allowed(faults)
+                and self._has_capacity(faults)
+            ):
+                return faults
+        if self._sample_count % _MEASUREMENT_INTERVAL == 0 and (faults := self._unmeasured_set(global_fault)):
+            return faults
+        faults = self._next_open_set(global_fault)
+        if not faults:
+            return control
+        has_unknown_latency = any(fault not in endpoint.extra_ms for fault in faults)
+        if (
+            has_unknown_latency
+            or endpoint.space.suspicious.matches(faults)
+            or endpoint.evidence[faults].needs_solo_trial
+        ):
+            return faults
+        return self._fill(faults)
+
+    def _is_allowed(self, faults: FaultSet) -> bool:
+        return not self._suspects.matches(faults) and not self.endpoint.space.broken.matches(faults)
+
+    def _has_capacity(self, faults: FaultSet) -> bool:
+        """Return whether the set and its subsets may all have another trial in flight."""
+        evidence = self.endpoint.evidence
+        return all(
+            evidence[subset].has_capacity
+            for subset in subsets(faults, 3 if len(faults) == 3 else 2)
+            if subset in evidence
+        )
+
+    def _unmeasured_set(self, global_fault: int | None) -> FaultSet:
+        """Return a fault that lacks latency samples, with the faults that lead to its proxy, or the empty set."""
+        endpoint = self.endpoint
+        sets = (
+            with_fault(routes[0], fault)
+            for proxy, routes in endpoint.call_graph.routes.items()
+            for fault in endpoint.space.faults_at[proxy]
+            if len(endpoint.baseline.solo_samples.get(fault, ())) < MIN_SOLO_SAMPLES
+        )
+        eligible = [
+            faults
+            for faults in sets
+            if faults in endpoint.evidence and endpoint.space.global_fault_in(faults) == global_fault
+        ]
+        faults = eligible[self._rng.below(len(eligible))] if eligible else ()
+        return faults if self._is_allowed(faults) and self._has_capacity(faults) else ()
+
+    def _next_open_set(self, global_fault: int | None) -> FaultSet:
+        """Return the least examined open set that may have a trial now, or the empty set."""
+        queue = self._queues.get(global_fault, [])
+        while queue and len(self._throttled) < _MAX_THROTTLED_SETS:
+            entry = heappop(queue)
+            queued_rank, tie_breaker, faults = entry
+            if not self._is_open(faults):
+                continue
+            evidence = self.endpoint.evidence[faults]
+            if self._rank(faults, evidence) > queued_rank * (1 + _RANK_TOLERANCE) + _RANK_TOLERANCE:
+                # Other trials have covered the set since it was queued.
+                heappush(queue, self._queue_entry(faults, evidence))
+            elif self._suspects.matches(faults):
+                self._blocked.append(entry)
+            elif not self._has_capacity(faults):
+                self._throttled.append(entry)
+            else:
+                heappush(queue, (self._rank(faults, evidence, 1), tie_breaker, faults))
+                return faults
+        return ()
+
+    def _fill(self, faults: FaultSet) -> FaultSet:
+        """Extend a set greedily by the faults that cover the most open pairs, within the risk and latency budgets."""
+        endpoint = self.endpoint
+        space = endpoint.space
+        if space.exploration.at_once == 1:
+            return faults
+        extra_ms = endpoint.extra_ms
+        late_ms = space.exploration.late_ms or inf
+        budget_ms = (
+            _MAX_LATENCY_SHARE * late_ms - endpoint.baseline.median_ms - sum(extra_ms[fault] for fault in faults)
+        )
+        risk_budget = _MAX_FAILURE_RISK - sum(
+            _failure_risk(subset, endpoint.evidence.get(subset)) for subset in subsets(faults, 2)
+        )
+        scores = {}  # The gain in coverage and the risk of failure that each further fault would add.
+        for fault in extra_ms:
+            evidence = endpoint.evidence.get((fault,))
+            if fault not in space.global_faults and (evidence is None or self._is_combinable(evidence)):
+                scores[fault] = 0.0, _failure_risk((fault,), evidence)
+        for fault in faults:
+            scores = self._rescore(scores, fault)
+        while len(faults) < int(endpoint.triage.max_trial_size):
+            allowed_ms = max(budget_ms, _NEGLIGIBLE_LATENCY_SHARE * late_ms) if budget_ms > 0 else budget_ms
+            best_fault = None
+            best_gain = 0.0
+            for fault, (gain, risk) in scores.items():
+                if gain > best_gain and risk <= risk_budget and extra_ms[fault] <= allowed_ms:
+                    best_fault = fault
+                    best_gain = gain
+            if best_fault is None:
+                break
+            _, risk = scores.pop(best_fault)
+            excluded = any(
+                index.matches_with(faults, best_fault) for index in (space.broken, self._suspects, space.suspicious)
+            )
+            if not excluded and endpoint.call_graph.leads_to(faults, best_fault):
+                faults = with_fault(faults, best_fault)
+                risk_budget -= risk
+                budget_ms -= extra_ms[best_fault]
+                scores = self._rescore(scores, best_fault)
+        return faults
+
+    def _is_combinable(self, evidence: SetEvidence) -> bool:
+        """Return whether a set may share a trial: it does not fail often, and none of its faults masks another."""
+        if evidence.streak >= SCREENING_TRIALS:
+            return evidence.has_capacity
+        tolerated_failure_rate = 0.1 + 2 * self.endpoint.baseline.failure_rate
+        fails_often = evidence.failed >= 3 and evidence.failed > evidence.touched * tolerated_failure_rate
+        is_masked = evidence.issued >= 4 + 8 * evidence.touched  # Few of its trials reach all of its proxies.
+        return evidence.has_capacity and not fails_often and not is_masked
+
+    def _rescore(self, scores: dict[int, tuple[float, float]], added: int) -> dict[int, tuple[float, float]]:
+        """Return the gain and risk of each fault that remains eligible once `added` is part of the trial."""
+        evidence_by_set = self.endpoint.evidence
+        proxy_of = self.endpoint.space.proxy_of
+        new_scores = {}
+        for fault, (gain, risk) in scores.items():
+            pair = (fault, added) if fault < added else (added, fault)
+            evidence = evidence_by_set.get(pair)
+            if evidence is None or evidence.is_significant:
+                if proxy_of[fault] != proxy_of[added]:
+                    new_scores[fault] = gain, risk
+            elif self._is_combinable(evidence):
+                new_scores[fault] = gain + 1 / (1 + evidence.examined), risk + _failure_risk(pair, evidence)
+        return new_scores
+
+
+def _failure_risk(faults: FaultSet, evidence: SetEvidence | None) -> float:
+    """Return the odds that a set is a weak spot, given its current streak of successes."""
+    if evidence is None or evidence.streak >= len(STREAK_LIKELIHOOD):
+        return 0.0
+    return PRIOR_ODDS[len(faults)] * STREAK_LIKELIHOOD[evidence.streak]

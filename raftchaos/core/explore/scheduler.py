@@ -1,0 +1,168 @@
+"""Schedules the search across the endpoints of the entry.
+
+The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get trials)
+among them by weight, and decides which endpoints have enough traffic for the search to wait for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from statistics import median
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.core.explore.baseline import INITIAL_CONTROLS, Baseline
+from raftchaos.core.explore.confirmation import WeakSpotConfirmer
+from raftchaos.core.explore.endpoint import EndpointState
+from raftchaos.core.explore.fault_sets import SearchSpace
+from raftchaos.core.explore.messages import endpoint_families
+from raftchaos.core.explore.request_rates import MIN_PARTICIPANT_RATE, allocate_shares
+from raftchaos.core.explore.rng import SeededRandom
+from raftchaos.core.explore.sampler import FaultSampler
+
+_MAX_KNOWN_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
+_MIN_FAMILY_SIZE: Final = 12
+_MAX_FAMILY_RATE_RATIO: Final = 5
+"""An endpoint this many times busier than the median is kept out of a family, like an index page among products."""
+_RARE_PARTICIPANTS_PER_SECOND: Final = 0.5
+"""Below this rate, the search does not wait for an endpoint's sets to be proven to hold, if others are much busier."""
+
+# These weights divide the participants. Finding weak spots has priority over proving that sets hold.
+_IDLE_WEIGHT: Final = 0.02  # An endpoint without work may still reach a new proxy, or recover.
+_BASE_WEIGHT: Final = 1.0
+_BASELINE_WEIGHT: Final = 5.0
+_PAIRED_TEST_WEIGHT: Final = 10
+_UNEXAMINED_WEIGHT: Final = 20
+
+
+class EndpointScheduler:
+    """The known endpoints and their shares of the participants.
+
+    Work is specific to the active global fault. In all methods, a `global_fault` of None means that none is active.
+    """
+
+    def __init__(
+        self, space: SearchSpace, endpoints: Iterable[EndpointState], confirmer: WeakSpotConfirmer, rng: SeededRandom
+    ) -> None:
+        self._space = space
+        self._confirmer = confirmer
+        self._rng = rng
+        self.endpoints = {endpoint.name: endpoint for endpoint in endpoints}
+        self.samplers = {name: FaultSampler(endpoint, rng) for name, endpoint in self.endpoints.items()}
+        self.shares: dict[str, float] = {}
+        """The share of requests that take part, for each endpoint that gets trials."""
+
+    def find_or_add(self, now_ms: float, name: str) -> EndpointState | None:
+        """Return the state of an endpoint or of its family, and create it if there is none.
+
+        When the table is full, endpoints without fault sets that differ in only one word are merged into a family.
+        Failing that, the new endpoint replaces the least busy one without fault sets. If all have sets, return None.
+        """
+        if name in self.endpoints:
+            return self.endpoints[name]
+        patterns = endpoint_families(name)
+        if family := next((pattern for pattern in patterns if pattern in self.endpoints), None):
+            return self.endpoints[family]
+        baseline = Baseline()
+        if len(self.endpoints) >= _MAX_KNOWN_ENDPOINTS:
+            replaceable = {
+                key: endpoint.request_rate(now_ms) for key, endpoint in self.endpoints.items() if not endpoint.evidence
+            }
+            if not replaceable:
+                return None
+            merged = _find_family(patterns, replaceable)
+            if merged:
+                name, replaced = merged
+                baseline.non_participants = sum(self.endpoints[member].baseline.non_participants for member in replaced)
+            else:
+                replaced = [min(replaceable, key=replaceable.__getitem__)]
+            for old_name in replaced:
+                del self.endpoints[old_name], self.samplers[old_name]
+        self.endpoints[name] = EndpointState(name, self._space, baseline, {})
+        self.samplers[name] = FaultSampler(self.endpoints[name], self._rng)
+        return self.endpoints[name]
+
+    def prepare(self, endpoint: EndpointState) -> FaultSampler:
+        """Update an endpoint's fault sets, and return its sampler, set up to avoid the current suspects."""
+        endpoint.update_sets()
+        self.samplers[endpoint.name].prepare({*self._confirmer.under_test.sets, *endpoint.triage.suspects})
+        return self.samplers[endpoint.name]
+
+    def rebalance(self, now_ms: float, global_fault: int | None, focus: str | None) -> None:
+        """Divide the participants among the endpoints. If `focus` names an endpoint, all others count as idle."""
+        rates = {name: endpoint.request_rate(now_ms) for name, endpoint in self.endpoints.items()}
+        if focus is None:
+            weights = {name: self._weight(endpoint, global_fault) for name, endpoint in self.endpoints.items()}
+        else:
+            weights = {name: _BASE_WEIGHT if name == focus else _IDLE_WEIGHT for name in self.endpoints}
+        weighted_shares = allocate_shares(rates, weights, self._space.exploration.customers_share)
+        even_shares = allocate_shares(rates, dict.fromkeys(rates, 1.0), self._space.exploration.customers_share)
+        for name, endpoint in self.endpoints.items():
+            max_share = endpoint.breaker.max_share
+            weighted_shares[name] = min(weighted_shares[name], max_share)
+            endpoint.participant_rate = rates[name] * min(max(weighted_shares[name], even_shares[name]), max_share)
+        ranked = sorted(
+            rates, key=lambda name: (weights[name] == _IDLE_WEIGHT or rates[name] < MIN_PARTICIPANT_RATE, -rates[name])
+        )
+        self.shares = {name: weighted_shares[name] for name in ranked[: limits.MAX_EXPLORE_ENDPOINTS]}
+
+    def _weight(self, endpoint: EndpointState, global_fault: int | None) -> float:
+        if endpoint.baseline.controls < INITIAL_CONTROLS:
+            return _BASELINE_WEIGHT
+        if not self._has_work(endpoint, global_fault):
+            return _IDLE_WEIGHT
+        test_count = sum(
+            test.global_fault == global_fault and not test.is_low_priority
+            for test in self._confirmer.tests_at(endpoint.name)
+        )
+        weight = _BASE_WEIGHT + _PAIRED_TEST_WEIGHT * test_count
+        sampler = self.samplers[endpoint.name]
+        if sampler.has_open_sets(global_fault):
+            weight += _UNEXAMINED_WEIGHT / (1 + sampler.lowest_rank(global_fault))
+        return weight
+
+    def _has_work(self, endpoint: EndpointState, global_fault: int | None) -> bool:
+        if not endpoint.accepts_faults:
+            return False
+        return self._has_suspects(endpoint, global_fault) or self.samplers[endpoint.name].has_open_sets(global_fault)
+
+    def _has_suspects(self, endpoint: EndpointState, global_fault: int | None) -> bool:
+        """Return whether the endpoint has a paired test in progress, or a set that needs a diagnostic trial."""
+        if any(test.global_fault == global_fault for test in self._confirmer.tests_at(endpoint.name)):
+            return True
+        return any(
+            self._space.global_fault_in(faults) == global_fault and not self._confirmer.under_test.matches(faults)
+            for faults in (*endpoint.triage.suspects, *endpoint.call_graph.possible_routes)
+        )
+
+    def has_pending_work(self, global_fault: int | None, *, include_hold_tests: bool = True) -> bool:
+        """Return whether an endpoint with enough traffic to wait for has work under this global fault.
+
+        Without `include_hold_tests`, only the work of finding weak spots counts.
+        """
+        rare_rate = min(_RARE_PARTICIPANTS_PER_SECOND, self.max_participant_rate / 4)
+        return any(
+            (include_hold_tests and endpoint.participant_rate >= rare_rate)
+            or self._has_suspects(endpoint, global_fault)
+            or not self.samplers[name].is_screened(global_fault)
+            for name, endpoint in self.endpoints.items()
+            if endpoint.participant_rate >= MIN_PARTICIPANT_RATE and self._has_work(endpoint, global_fault)
+        )
+
+    @property
+    def max_participant_rate(self) -> float:
+        """The highest rate of participants per second among the endpoints that have fault sets."""
+        return max(
+            (endpoint.participant_rate for endpoint in self.endpoints.values() if endpoint.evidence), default=0.0
+        )
+
+
+def _find_family(patterns: list[str], rates: dict[str, float]) -> tuple[str, list[str]] | None:
+    """Return the first pattern that covers enough of the endpoints in `rates`, and the endpoints to merge into it."""
+    patterns_by_endpoint = {name: endpoint_families(name) for name in rates}
+    for pattern in patterns:
+        members = [name for name in rates if pattern in patterns_by_endpoint[name]]
+        if len(members) >= _MIN_FAMILY_SIZE:
+            max_rate = _MAX_FAMILY_RATE_RATIO * median(rates[name] for name in members)
+            return pattern, [name for name in members if rates[name] <= max_rate]
+    return None

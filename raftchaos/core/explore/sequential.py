@@ -1,0 +1,159 @@
+"""The sequential search for weak spots, for services that propagate no header.
+
+Without a header, faults cannot be limited to single requests. Each set of faults is therefore a step that affects all
+requests, and the evaluation of the steady state decides whether the service survived it. The search's state is derived
+from the task's runs, so any leader can continue it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.core.evaluation.fault_coverage import shortfall
+from raftchaos.core.evaluation.verdict import effect_count
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import JudgeStep
+from raftchaos.core.fsm.progress import Progress, SlotState
+from raftchaos.model.probe_counts import CountsUnderFaults
+from raftchaos.model.runs import Run, RunStatus, Survival
+from raftchaos.model.tasks import Task
+from raftchaos.model.weak_spots import (
+    ArmResult,
+    ExplorationEndReason,
+    FaultSet,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    WeakSpot,
+)
+
+_HARMLESS: Final = (FaultSetState.HELD, FaultSetState.NEVER_TOGETHER)
+_COMPLETED: Final = (SlotState.SUCCEEDED, SlotState.OMITTED)
+
+
+def remaining_steps(progress: Progress) -> Iterator[int]:
+    """Return the indexes of the steps that remain to be run, starting with the current one."""
+    return (index for index, _, state in set_states(progress) if state is FaultSetState.OPEN)
+
+
+def set_states(progress: Progress) -> Iterator[tuple[int, FaultSet, FaultSetState]]:
+    """Yield the step index, the faults and the state of each set.
+
+    Supersets of a broken or undecided set are skipped, because they could not be shown to be minimal weak spots.
+    """
+    runs: dict[int, list[Run]] = {}
+    for run in progress.runs:
+        runs.setdefault(run.id.step, []).append(run)
+    state_by_set: dict[FaultSet, FaultSetState] = {(): FaultSetState.HELD}
+    for index, step in enumerate(progress.task.orchestration.steps):
+        faults = step.fault_set
+        subset_states = [state_by_set.get(subset) for subset in combinations(faults, len(faults) - 1)]
+        # None of the faults can lead a request to another one.
+        if all(state is FaultSetState.NEVER_TOGETHER for state in subset_states):
+            state_by_set[faults] = FaultSetState.NEVER_TOGETHER
+        elif all(state in (*_HARMLESS, FaultSetState.OPEN) for state in subset_states):
+            state_by_set[faults] = _state_of_step(progress, index, runs[index]) if index in runs else FaultSetState.OPEN
+        else:
+            continue
+        yield index, faults, state_by_set[faults]
+
+
+def _state_of_step(progress: Progress, index: int, runs: list[Run]) -> FaultSetState:
+    """Return the state of a step's set. If one of its faults touched nothing, the set neither holds nor is broken."""
+    runs = [run for run in runs if run.survival is not Survival.UNCLEAR and run.reason != run_reasons.CONDITION_FALSE]
+    if not progress.is_over(index) or any(run.survival is None for run in runs):
+        return FaultSetState.OPEN
+    faults = progress.task.orchestration.steps[index].faults
+
+    def all_touched(counted: list[Run]) -> bool:
+        return all(effect_count(counted, position) > 0 for position in range(len(faults)))
+
+    if any(run.survival is Survival.BROKE for run in runs):
+        # A lost node does not report what its faults touched.
+        effects_unknown = any(run.active_ms and not run.effects for run in runs)
+        return FaultSetState.BROKEN if effects_unknown or all_touched(runs) else FaultSetState.UNDECIDED
+    fell_short = any(
+        shortfall(fault.type, effect) for run in runs for fault, effect in zip(faults, run.effects, strict=False)
+    )
+    if fell_short or all(
+        run.status is not RunStatus.SUCCEEDED or run.reason == run_reasons.EXPLORATION_ENDED for run in runs
+    ):
+        return FaultSetState.UNDECIDED
+    if all_touched([run for run in runs if not _was_lost(run)]):
+        return FaultSetState.HELD
+    completed_everywhere = all(state in _COMPLETED for state in progress.states(index).values())
+    return FaultSetState.NEVER_TOGETHER if completed_everywhere else FaultSetState.UNDECIDED
+
+
+def _was_lost(run: Run) -> bool:
+    return run.status is RunStatus.INTERRUPTED and run.reason not in (
+        run_reasons.PAUSED,
+        run_reasons.STAGE_BROKE_SERVICE,
+    )
+
+
+def record_evaluated_set(task: Task, runs: Sequence[Run], command: JudgeStep) -> tuple[Task, JudgeStep]:
+    """Return the task with the counts of an evaluated set, and the evaluation to apply.
+
+    A set is run a second time if one of its runs was lost, or if the service broke and a confounder may be the cause.
+    The first evaluation is then replaced by an unclear one.
+    """
+    counts = dict(task.searched.counts)
+    confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.rest)
+    is_first_attempt = command.step not in counts and not task.searched.over
+    repeat = is_first_attempt and confounded and command.survival is not Survival.BROKE
+    counts[command.step] = max(
+        command.under, key=lambda probe_counts: (probe_counts.bad, probe_counts.asked), default=CountsUnderFaults()
+    )
+    searched = replace(task.searched, counts=tuple(counts.items()), again=command.step if repeat else None)
+    if repeat:
+        command = replace(command, survival=Survival.UNCLEAR, doubt=None)
+    return replace(task, searched=searched), command
+
+
+def findings_of(progress: Progress) -> Findings:
+    """Return the findings of the sets that have finished. They depend only on the runs, not on the current time."""
+    task = progress.task
+    sets = list(set_states(progress))
+    steps = task.orchestration.steps
+    counts = dict(task.searched.counts)
+    counts_by_set = {faults: counts.get(index, CountsUnderFaults()) for index, faults, _ in sets}
+
+    def seconds_since_start(at_ms: int) -> float:
+        return max(at_ms - task.started_ms, 0) / 1000
+
+    def arms(faults: FaultSet) -> Iterator[ArmResult]:
+        for subset in (faults, *filter(None, combinations(faults, len(faults) - 1))):
+            yield ArmResult(subset, counts_by_set[subset].asked, counts_by_set[subset].bad, 0, 0.0)
+
+    remaining = [index for index, _, state in sets if state is FaultSetState.OPEN]
+    requests = sum(step_counts.asked for step_counts in counts.values())
+    if task.searched.over == run_reasons.FAILURE_BUDGET_SPENT:
+        ending = ExplorationEndReason.BUDGET
+    elif remaining:
+        ending = ExplorationEndReason.NONE
+    else:
+        ending = ExplorationEndReason.SETTLED
+    return Findings(
+        seconds=seconds_since_start(progress.last_ended_ms),
+        requests=requests,
+        participants=requests,
+        failed=sum(step_counts.bad for step_counts in counts.values()),
+        weak_spots=tuple(
+            WeakSpot(faults, (), tuple(arms(faults)), seconds_since_start(progress.step_ended_ms(index)))
+            for index, faults, state in sets
+            if state is FaultSetState.BROKEN
+        ),
+        cells=tuple(
+            FaultSetResult(faults, state, counts_by_set[faults].asked, counts_by_set[faults].bad)
+            for _, faults, state in sets
+            if len(faults) <= 2 and state is not FaultSetState.OPEN
+        ),
+        remaining_seconds=sum(steps[index].delay_before_seconds + steps[index].duration_seconds for index in remaining)
+        or None,
+        ending=ending,
+    )

@@ -1,0 +1,313 @@
+"""Summarizes the state of a search for its users.
+
+The summary has a *cell* with the status of each fault and each pair, the *reach* of the trial header at each proxy, and
+the *strains*: faults that multiply retries or concurrent requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import takewhile
+from math import comb, sqrt
+from statistics import median
+from typing import Final
+
+from raftchaos.core.evaluation.paired_test import successes_needed
+from raftchaos.core.explore.baseline import INITIAL_CONTROLS
+from raftchaos.core.explore.checkpoint import ProxyTotals
+from raftchaos.core.explore.endpoint import EndpointState
+from raftchaos.core.explore.evidence import SCREENING_TRIALS, SetEvidence
+from raftchaos.core.explore.fault_sets import SearchSpace
+from raftchaos.core.explore.request_rates import MIN_PARTICIPANT_RATE
+from raftchaos.model.weak_spots import (
+    FaultSet,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    LoadAmplification,
+    ProxyReach,
+    UndecidedReason,
+    WeakSpot,
+    fault_sets_to_settle,
+)
+
+_TOKENS_INVISIBLE: Final = (HeaderPropagation.DROPPED, HeaderPropagation.REWRITTEN, HeaderPropagation.NOT_HTTP)
+"""The conditions under which a proxy cannot see trial tokens."""
+_STATE_PRECEDENCE: Final = (
+    FaultSetState.NEVER_TOGETHER,
+    FaultSetState.HELD,
+    FaultSetState.UNDECIDED,
+    FaultSetState.OPEN,
+)
+"""If a set has different states at different endpoints, its cell shows the one that comes last here."""
+
+# A proxy is reported to lose the header if it gets more unexplained requests than these tolerances allow.
+_LOSS_STANDARD_DEVIATIONS: Final = 3
+_LOSS_TOLERANCE_REQUESTS: Final = 5
+_LOSS_TOLERANCE_SHARE: Final = 0.1
+
+_MIN_STRAIN_SAMPLES: Final = 2
+_MIN_STRAIN_DELAY_MS: Final = 20
+_MIN_RETRY_FACTOR: Final = 1.5
+_MIN_CONCURRENCY_FACTOR: Final = 2
+
+_MIN_REQUESTS_TO_LIST: Final = 3
+_MAX_LISTED_ENDPOINTS: Final = 4
+
+# These are the assumptions behind the estimate of the remaining time.
+_TYPICAL_FAULTS_PER_TRIAL: Final = 4
+_USEFUL_SHARE_OF_SETS: Final = 0.6
+_TRIAL_OVERHEAD: Final = 1.2
+_SMOOTHING_TRIALS: Final = 4
+
+
+def header_reach(
+    space: SearchSpace, totals_by_proxy: Mapping[str, ProxyTotals], endpoints: Sequence[EndpointState]
+) -> tuple[ProxyReach, ...]:
+    """Return how well the trial header propagates to each proxy. This is meaningful only after enough trials."""
+    entries = []
+    for proxy in space.faults_at:
+        totals = totals_by_proxy.get(proxy, ProxyTotals())
+        if not totals.requests:
+            passing = HeaderPropagation.NOT_HTTP if totals.other_protocols else HeaderPropagation.UNUSED
+        elif not totals.marked:
+            passing = HeaderPropagation.REWRITTEN if totals.rewritten else HeaderPropagation.DROPPED
+        else:
+            passing = (
+                HeaderPropagation.SOMETIMES if _loses_header(proxy, totals, endpoints) else HeaderPropagation.ARRIVES
+            )
+        entries.append(ProxyReach(proxy, passing, totals.requests, totals.marked, totals.grpc_calls))
+    return tuple(entries)
+
+
+def _loses_header(proxy: str, totals: ProxyTotals, endpoints: Sequence[EndpointState]) -> bool:
+    """Return whether a proxy gets more requests without a token than the non-participants can account for."""
+    if not totals.rewritten and any(
+        endpoint.breaker.is_confirmed and proxy not in endpoint.baseline.initial_reach for endpoint in endpoints
+    ):
+        # An open breaker has sent non-participants to this fallback, while the trials of that time were discarded.
+        return False
+    expected = variance = 0.0
+    for baseline in (endpoint.baseline for endpoint in endpoints):
+        controls = max(1, baseline.controls)
+        calls = baseline.calls.get(proxy, 0)
+        share_not_reaching = 1 - baseline.controls_reaching.get(proxy, 0) / controls
+        expected += baseline.non_participants * calls / controls
+        variance += (baseline.non_participants / controls) ** 2 * (calls * share_not_reaching + 1)
+    unexplained = totals.requests - totals.marked - expected
+    lower_bound = unexplained - _LOSS_STANDARD_DEVIATIONS * sqrt(variance)
+    return max(lower_bound, totals.rewritten) > _LOSS_TOLERANCE_REQUESTS + _LOSS_TOLERANCE_SHARE * totals.requests
+
+
+def build_cells(
+    space: SearchSpace,
+    endpoints: Sequence[EndpointState],
+    spots: Sequence[WeakSpot],
+    suspected: Mapping[FaultSet, tuple[int, int]],
+    passing: Mapping[str, HeaderPropagation],
+    ended: bool,
+) -> Iterator[FaultSetResult]:
+    """Yield the cell of each fault and pair that needs a result.
+
+    Args:
+        space: The search space.
+        endpoints: All known endpoints.
+        spots: The confirmed weak spots.
+        suspected: The sets under test, each with its numbers of requests and failures.
+        passing: How the header propagates to each proxy, or nothing if that is not known yet.
+        ended: Whether the search has settled, so that no set is open any longer.
+    """
+    max_size = min(2, space.exploration.at_once)
+    evidence_by_set: dict[FaultSet, list[tuple[EndpointState, SetEvidence]]] = {}
+    for endpoint in endpoints:
+        for faults, evidence in _evidence_up_to(endpoint, max_size):
+            evidence_by_set.setdefault(faults, []).append((endpoint, evidence))
+    broken = {spot.faults: spot.arms[0] for spot in spots}
+    for faults in (cell.faults for cell in fault_sets_to_settle(space.exploration, Findings(weak_spots=tuple(spots)))):
+        if faults in broken:
+            yield FaultSetResult(faults, FaultSetState.BROKEN, broken[faults].requests, broken[faults].failed)
+        elif space.suspicious.matches(faults):
+            yield FaultSetResult(
+                faults,
+                FaultSetState.UNDECIDED,
+                *_total_counts(evidence_by_set.get(faults, ())),
+                UndecidedReason.ERROR_TEXT,
+            )
+        elif faults in suspected and not ended:
+            yield FaultSetResult(faults, FaultSetState.SUSPECTED, *suspected[faults])
+        elif faults in evidence_by_set:
+            yield _merge_endpoints(faults, evidence_by_set[faults], ended)
+        elif passing:
+            yield _unexamined_cell(space, faults, passing)
+
+
+def _evidence_up_to(endpoint: EndpointState, max_size: int) -> Iterator[tuple[FaultSet, SetEvidence]]:
+    """Return an endpoint's sets of up to `max_size` faults, with empty evidence if it has had no faults yet."""
+    if endpoint.baseline.controls < INITIAL_CONTROLS:
+        small_sets = takewhile(lambda faults: len(faults) <= max_size, endpoint.call_graph.feasible_sets())
+        return ((faults, SetEvidence()) for faults in small_sets)
+    return ((faults, evidence) for faults, evidence in endpoint.evidence.items() if len(faults) <= max_size)
+
+
+def _total_counts(results: Sequence[tuple[EndpointState, SetEvidence]]) -> tuple[int, int]:
+    """Return the numbers of touched and of failed requests, summed over the endpoints."""
+    return sum(evidence.touched for _, evidence in results), sum(evidence.failed for _, evidence in results)
+
+
+def downgrade_if_ineffective(injected: Mapping[int, tuple[int, int]], cell: FaultSetResult) -> FaultSetResult:
+    """Turn a held cell into an undecided one if one of its faults changed at most half of its requests."""
+    counts = (injected.get(fault, (0, 0)) for fault in cell.faults)
+    if cell.state is FaultSetState.HELD and any(2 * changed <= answered for changed, answered in counts):
+        return FaultSetResult(
+            cell.faults, FaultSetState.UNDECIDED, cell.touched, cell.failed, UndecidedReason.NO_EFFECT
+        )
+    return cell
+
+
+def _merge_endpoints(faults: FaultSet, results: list[tuple[EndpointState, SetEvidence]], ended: bool) -> FaultSetResult:
+    """Combine a set's evidence at all endpoints. Unhealthy endpoints count only if there is no other."""
+    relevant = [
+        (endpoint, evidence) for endpoint, evidence in results if evidence.holds or not endpoint.baseline.is_unhealthy
+    ]
+    relevant = relevant or results
+    cell_state = _STATE_PRECEDENCE[0]
+    reason = UndecidedReason.NONE
+    for endpoint, evidence in relevant:
+        if evidence.holds:
+            state = FaultSetState.HELD
+        elif not ended and not endpoint.baseline.is_unhealthy and endpoint.is_open(faults, evidence):
+            state = FaultSetState.OPEN
+        elif evidence.is_unreachable and evidence.reason_to_stop(endpoint.noisy):
+            state = FaultSetState.NEVER_TOGETHER
+        else:
+            state = FaultSetState.UNDECIDED
+            if reason in (UndecidedReason.NONE, UndecidedReason.RARE):
+                reason = endpoint.undecided_reason(evidence)
+        cell_state = max(cell_state, state, key=_STATE_PRECEDENCE.index)
+    if cell_state is FaultSetState.NEVER_TOGETHER and len(faults) == 1:
+        # The fault's proxy is in use, because requests without faults have reached it.
+        return FaultSetResult(faults, FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE)
+    return FaultSetResult(
+        faults,
+        cell_state,
+        *_total_counts(relevant),
+        reason if cell_state is FaultSetState.UNDECIDED else UndecidedReason.NONE,
+    )
+
+
+def _unexamined_cell(space: SearchSpace, faults: FaultSet, passing: Mapping[str, HeaderPropagation]) -> FaultSetResult:
+    """Return the cell of a set that no endpoint examines.
+
+    The set is undecided if requests might use its proxies unnoticed: tokens do not arrive there, or all its faults are
+    global.
+    """
+    tokens_invisible = any(
+        fault not in space.global_faults and passing[space.proxy_of[fault]] in _TOKENS_INVISIBLE for fault in faults
+    )
+    unused = any(passing[space.proxy_of[fault]] is HeaderPropagation.UNUSED for fault in faults)
+    if not unused and (tokens_invisible or space.global_faults.issuperset(faults)):
+        return FaultSetResult(faults, FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE)
+    return FaultSetResult(faults, FaultSetState.NEVER_TOGETHER, 0, 0)
+
+
+def with_usage_count(space: SearchSpace, endpoints: Sequence[EndpointState], cell: FaultSetResult) -> FaultSetResult:
+    """Return the cell for a search that injects nothing, which counts the requests that reached all its proxies."""
+    if cell.state is not FaultSetState.OPEN:
+        return cell
+    proxies = [space.proxy_of[fault] for fault in cell.faults if fault not in space.global_faults]
+    count = sum(endpoint.history.count_reaching(endpoint.history.touched_by(()), proxies) for endpoint in endpoints)
+    return FaultSetResult(cell.faults, FaultSetState.OPEN if count else FaultSetState.NEVER_TOGETHER, count, 0)
+
+
+def find_strains(space: SearchSpace, endpoints: Sequence[EndpointState]) -> Iterator[LoadAmplification]:
+    """Yield the faults that multiply the calls to their proxy or the concurrent requests, or cause long waits.
+
+    By Little's law, the number of concurrent requests grows in proportion to their duration.
+    """
+    weighted = [(endpoint.baseline, _request_count(endpoint)) for endpoint in endpoints]
+    total_normal_ms = sum(weight * baseline.median_ms for baseline, weight in weighted)
+    for fault, proxy in enumerate(space.proxy_of):
+        calls_without = calls_with = 1.0  # These are taken from the endpoint with the highest ratio.
+        total_extra_ms = wait_ms = 0.0
+        for baseline, weight in weighted:
+            samples = baseline.solo_samples.get(fault, ())
+            controls_reaching = baseline.controls_reaching.get(proxy, 0)
+            if len(samples) < _MIN_STRAIN_SAMPLES:
+                continue
+            normal_calls = baseline.calls[proxy] / controls_reaching if controls_reaching else 1.0
+            faulty_calls = median(calls for _, calls in samples)
+            if faulty_calls / normal_calls > calls_with / calls_without or calls_with == calls_without:
+                calls_without = normal_calls
+                calls_with = max(normal_calls, faulty_calls)
+            # The lower quartile is robust on a busy machine, where any request may be slow, including the controls.
+            delay_ms = sorted(added_ms for added_ms, _ in samples)[len(samples) // 4]
+            if delay_ms >= _MIN_STRAIN_DELAY_MS:
+                share = 1.0 if fault in space.global_faults else controls_reaching / baseline.controls
+                total_extra_ms += weight * share * baseline.extra_ms(fault)
+                if 2 * share * delay_ms >= baseline.median_ms:
+                    wait_ms = max(wait_ms, share * delay_ms)
+        concurrency_factor = 1 + total_extra_ms / total_normal_ms if total_normal_ms else 1.0
+        strain = LoadAmplification(
+            fault, round(calls_without, 1), round(float(calls_with), 1), round(concurrency_factor, 1), round(wait_ms, 1)
+        )
+        causes_retries = calls_with >= _MIN_RETRY_FACTOR * calls_without
+        if causes_retries or concurrency_factor >= _MIN_CONCURRENCY_FACTOR or strain.piles_up:
+            yield strain
+
+
+def _request_count(endpoint: EndpointState) -> int:
+    """Return the number of an endpoint's requests that had no faults of their own."""
+    return endpoint.baseline.non_participants + endpoint.baseline.controls
+
+
+def unsearched_endpoints(endpoints: Sequence[EndpointState]) -> tuple[str, ...]:
+    """Return the names of the busiest endpoints that get no faults, ignoring those with only stray requests."""
+    skipped = [
+        endpoint
+        for endpoint in endpoints
+        if not endpoint.accepts_faults and _request_count(endpoint) >= _MIN_REQUESTS_TO_LIST
+    ]
+    skipped.sort(key=_request_count, reverse=True)
+    return tuple(endpoint.name for endpoint in skipped[:_MAX_LISTED_ENDPOINTS])
+
+
+def unsearched_share(endpoints: Sequence[EndpointState], requests: int, participants: int) -> float:
+    """Return the share of all requests that went to endpoints without a baseline, including unknown endpoints."""
+    covered = sum(
+        endpoint.baseline.non_participants for endpoint in endpoints if endpoint.baseline.controls >= INITIAL_CONTROLS
+    )
+    return round(max(0, requests - participants - covered) / max(1, requests), 2)
+
+
+def estimate_remaining_seconds(space: SearchSpace, endpoints: Sequence[EndpointState]) -> float | None:
+    """Estimate the time until all open sets are settled, or return None if that is unknown.
+
+    Endpoints are searched in parallel and global faults one after another, so the estimate adds up the time of the
+    slowest endpoint under each global fault.
+    """
+    slowest_seconds: dict[int | None, float] = {}
+    for endpoint in endpoints:
+        if (
+            endpoint.baseline.controls < INITIAL_CONTROLS
+            or endpoint.baseline.is_unhealthy
+            or endpoint.participant_rate < MIN_PARTICIPANT_RATE
+        ):
+            continue
+        needed_trials: dict[int | None, list[float]] = {}
+        for faults, evidence in endpoint.evidence.items():
+            if endpoint.is_open(faults, evidence):
+                successes = (
+                    SCREENING_TRIALS if len(faults) > 2 else successes_needed(evidence.e_value, space.hold_threshold)
+                )
+                trials = successes * (evidence.issued + _SMOOTHING_TRIALS) / (evidence.touched + _SMOOTHING_TRIALS)
+                needed_trials.setdefault(space.global_fault_in(faults), []).append(trials)
+        trial_size = (
+            min(_TYPICAL_FAULTS_PER_TRIAL, len(endpoint.call_graph.routes)) if space.exploration.at_once > 1 else 1
+        )
+        sets_per_trial = _USEFUL_SHARE_OF_SETS * (trial_size + comb(trial_size, 2))
+        for global_fault, counts in needed_trials.items():
+            total_trials = _TRIAL_OVERHEAD * max(*counts, sum(counts) / max(1.0, sets_per_trial))
+            seconds = total_trials / endpoint.participant_rate
+            slowest_seconds[global_fault] = max(slowest_seconds.get(global_fault, 0.0), seconds)
+    return float(round(sum(slowest_seconds.values()))) if slowest_seconds else None

@@ -1,0 +1,177 @@
+"""Narrows failed trials down to the sets of faults that deserve a paired test.
+
+A failed trial usually had several faults. Triage ranks their subsets by posterior odds, and gives the likeliest cause a
+*diagnostic trial*, in which it is tried alone. A set that fails alone and has high odds is nominated for a paired test.
+Triage proves nothing by itself.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.core.explore.call_graph import CallGraph
+from raftchaos.core.explore.fault_sets import FaultSetIndex, SearchSpace, is_subset, subsets
+from raftchaos.core.explore.messages import ResponseClass
+from raftchaos.core.explore.outcome_history import OutcomeHistory
+from raftchaos.core.explore.trial_tracker import Trial
+from raftchaos.model.weak_spots import FaultSet
+
+_MAX_PENDING_FAILURES: Final = 32
+_MIN_ODDS_TO_DIAGNOSE: Final = 0.02
+_MIN_ODDS_TO_TEST: Final = 5.0
+_MAX_ODDS: Final = 1e4
+_ABANDONED_TEST_DISCOUNT: Final = 0.05
+_PASSED_DIAGNOSTIC_DISCOUNT: Final = 0.3
+_MAX_DIAGNOSTICS_PER_FAILURE: Final = 12
+_MAX_ABANDONED_TESTS_PER_SET: Final = 3
+_BACKGROUND_RATE_MARGIN: Final = 0.05
+_MAX_BACKGROUND_RATE: Final = 0.6
+
+# Trials grow slowly with each success, and shrink with each failure that no small set explains.
+_INITIAL_TRIAL_SIZE: Final = 6.0
+_TRIAL_SIZE_INCREASE: Final = 0.01
+_TRIAL_SIZE_DECREASE: Final = 0.5
+
+
+@dataclass(slots=True)
+class _PendingFailure:
+    """A failed trial that has not been explained yet."""
+
+    suspicious: bool
+    """Whether the response was only suspicious: it resembled an error."""
+    likeliest_cause: FaultSet | None = None
+    diagnostic_count: int = 0
+    passed: Counter[FaultSet] = field(default_factory=Counter)
+    """The number of diagnostic trials in which each set did not reproduce the failure."""
+
+
+class FailureTriage:
+    """The unexplained failures of one endpoint, keyed by the faults that touched the request."""
+
+    def __init__(self, space: SearchSpace, history: OutcomeHistory, call_graph: CallGraph) -> None:
+        self._space = space
+        self._history = history
+        self._call_graph = call_graph
+        self._failures: dict[FaultSet, _PendingFailure] = {}
+        self._in_flight: set[FaultSet] = set()
+        self._nominated: set[FaultSet] = set()  # These wait for their paired tests.
+        self._unevaluated: set[FaultSet] = set()  # The diagnostics of these have finished since `nominate` last ran.
+        self.abandoned_tests: dict[FaultSet, int] = {}
+        """The number of paired tests of each set that ended without a finding."""
+        self.max_trial_size = _INITIAL_TRIAL_SIZE
+        """The number of faults that a trial may have."""
+
+    @property
+    def suspects(self) -> set[FaultSet]:
+        """The likeliest cause of each unexplained failure."""
+        return {failure.likeliest_cause or touched for touched, failure in self._failures.items()}
+
+    def record(self, touched: FaultSet, failed: bool, suspicious: bool, background_rate: float) -> None:
+        """Record a trial's outcome. `background_rate` is the share of requests that fail without faults."""
+        if not failed and not suspicious:
+            self.max_trial_size = min(
+                limits.MAX_TRIAL_FAULTS, self.max_trial_size + _TRIAL_SIZE_INCREASE + background_rate
+            )
+        elif touched in self._failures:
+            self._failures[touched].passed.pop(touched, None)
+            self._failures[touched].suspicious = suspicious
+        else:
+            self._failures[touched] = _PendingFailure(suspicious)
+            if len(self._failures) > _MAX_PENDING_FAILURES:
+                del self._failures[max(self._failures, key=len)]
+
+    def nominate(self, under_test: FaultSetIndex, background_rate: float) -> list[tuple[FaultSet, bool]]:
+        """Reassess all failures, and return the sets to test, each with whether its responses were only suspicious."""
+        self._unevaluated.clear()
+        if not self._failures:
+            return []
+        space = self._space
+        max_set_size = space.exploration.at_once
+        assumed_rate = min(_MAX_BACKGROUND_RATE, _BACKGROUND_RATE_MARGIN + background_rate)
+        unexplained_trials = self._history.untouched_by([*space.broken.sets, *under_test.sets])
+        nominations = []
+        for touched, failure in list(self._failures.items()):
+            if under_test.matches(touched):
+                failure.likeliest_cause = next(faults for faults in under_test.sets if is_subset(faults, touched))
+            elif space.broken.matches(touched) or (failure.suspicious and space.suspicious.matches(touched)):
+                del self._failures[touched]
+            elif failure.likeliest_cause not in self._in_flight:
+                odds, failure.likeliest_cause = self._likeliest_cause(
+                    touched, failure, unexplained_trials, assumed_rate
+                )
+                if (
+                    odds >= _MIN_ODDS_TO_TEST
+                    and failure.likeliest_cause == touched
+                    and not self._is_purely_global(touched)
+                ):
+                    nominations.append((touched, failure.suspicious))
+                elif odds < _MIN_ODDS_TO_DIAGNOSE or self._is_exhausted(touched, failure):
+                    del self._failures[touched]
+                    if odds < _MIN_ODDS_TO_DIAGNOSE and len(touched) > max_set_size:
+                        self.max_trial_size = max(
+                            max_set_size, min(self.max_trial_size, len(touched) + 1) - _TRIAL_SIZE_DECREASE
+                        )
+        self._nominated = {faults for faults, _ in nominations}
+        return nominations
+
+    def _is_exhausted(self, touched: FaultSet, failure: _PendingFailure) -> bool:
+        """Return whether further diagnostic trials would reveal nothing about a failure."""
+        cause = failure.likeliest_cause or touched
+        return failure.diagnostic_count >= _MAX_DIAGNOSTICS_PER_FAILURE or self._is_purely_global(cause)
+
+    def _is_purely_global(self, faults: FaultSet) -> bool:
+        """Return whether a set has only global faults, which need a randomization test instead of a paired test."""
+        return self._space.global_faults.issuperset(faults)
+
+    def _likeliest_cause(
+        self, touched: FaultSet, failure: _PendingFailure, mask: int, background_rate: float
+    ) -> tuple[float, FaultSet]:
+        """Return the highest odds among the subsets of `touched`, and the subset that has them."""
+        best_odds = 0.0
+        best_subset = touched
+        for subset in subsets(touched, 1 if self._space.exploration.at_once == 1 else limits.MAX_WEAK_SPOT_FAULTS):
+            abandoned_tests = self.abandoned_tests.get(subset, 0)
+            if abandoned_tests >= _MAX_ABANDONED_TESTS_PER_SET:
+                continue
+            odds = min(_MAX_ODDS, self._history.posterior_odds(subset, mask, background_rate))
+            odds *= _ABANDONED_TEST_DISCOUNT**abandoned_tests
+            odds *= _PASSED_DIAGNOSTIC_DISCOUNT ** failure.passed[subset]
+            if odds > best_odds and (subset == touched or self._call_graph.is_feasible(subset)):
+                best_odds = odds
+                best_subset = subset
+        return best_odds, best_subset
+
+    def take_diagnostics(self, global_fault: int | None, under_test: FaultSetIndex) -> Iterable[FaultSet]:
+        """Yield the sets that need a diagnostic trial under this global fault, and mark each as in flight."""
+        for failure in self._failures.values():
+            cause = failure.likeliest_cause
+            if not cause or cause in self._in_flight or cause in self._nominated or cause in self._unevaluated:
+                continue
+            if self._space.global_fault_in(cause) == global_fault and not under_test.matches(cause):
+                self._in_flight.add(cause)
+                yield cause
+
+    def on_diagnostic_closed(self, trial: Trial) -> None:
+        """Count a closed diagnostic trial toward each failure that its set is suspected of."""
+        self._in_flight.discard(trial.faults)
+        if trial.outcome is None:
+            return
+        self._unevaluated.add(trial.faults)
+        passed = trial.outcome.result is ResponseClass.SERVED or trial.touched != trial.faults
+        for failure in self._failures.values():
+            if failure.likeliest_cause == trial.faults:
+                failure.diagnostic_count += 1
+                failure.passed[trial.faults] += passed
+
+    def on_test_abandoned(self, faults: FaultSet) -> None:
+        """Record that a paired test of this set ended without a finding."""
+        self.abandoned_tests[faults] = self.abandoned_tests.get(faults, 0) + 1
+        self._failures.pop(faults, None)
+
+    def drop_failures_with(self, fault: int) -> None:
+        """Drop all failures that involve this fault."""
+        self._failures = {touched: failure for touched, failure in self._failures.items() if fault not in touched}

@@ -1,0 +1,147 @@
+"""Tracks the trials in flight, and joins what the entry and the other proxies report about each.
+
+The entry reports how a trial's request ended, and the other proxies report that it reached them. These reports may come
+from different nodes, in any order, or not at all. A trial is *closed* when nothing more can be learned about it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.core.explore.messages import ResponseClass, TrialOutcome, TrialReport, TrialToken
+from raftchaos.model.weak_spots import FaultSet
+
+_NODE_SILENCE_TIMEOUT_MS: Final = 5_000
+"""Trials do not wait for the report of a node that has been silent for longer than this."""
+_TOKEN_EXPIRY_MS: Final = 1000 * limits.TRIAL_LIFETIME + 1_500
+"""The lifetime of a trial token, plus the transit times of the assignment and the report."""
+_REORDER_MARGIN_MS: Final = 50
+"""A report that arrives within this time after another one may have been written before it."""
+_CAUTIOUS_REORDER_MARGIN_MS: Final = 500
+"""The same margin for a busy machine. It protects a failure from being blamed on only the faults reported so far."""
+
+
+class TrialPurpose(Enum):
+    """The reason for which a trial was issued."""
+
+    COVERAGE = auto()
+    """The trial examines open sets, or is a control. Only these trials count toward hold tests."""
+    DIAGNOSTIC = auto()
+    """The trial shows what exactly one set does."""
+    PAIRED_TEST = auto()
+    MONITORING = auto()
+    """The trial has no faults of its own, and shows the effect of a global fault."""
+
+
+@dataclass(slots=True, eq=False)
+class Trial:
+    """A request with a chosen set of faults, and everything that is known about it."""
+
+    purpose: TrialPurpose
+    faults: FaultSet
+    """The chosen faults, including the active global fault."""
+    endpoint: str = ""
+    node: str = ""
+    issued_ms: float = 0.0
+    calls: dict[str, int] = field(default_factory=dict)
+    """The number of times that the request arrived at each proxy."""
+    outcome: TrialOutcome | None = None
+    ended_ms: float = 0.0
+    unused: bool = False
+    closed: bool = False
+    """Whether the trial is final. A closed trial that has no outcome and is not `unused` was lost."""
+    discarded: bool = False
+    """Whether the request met an open circuit breaker, or it is uncertain which global fault it met."""
+    during_outage: bool = False
+    """Whether the endpoint was failing without faults when the trial was issued."""
+    touched: FaultSet = ()
+    """The faults whose proxies the request reached, and the global fault. This is set when the trial is closed."""
+    counts_as_failure: bool = False
+    baseline_rate: float = 0.0
+    """For a suspicious response, the share of control trials that get one too."""
+
+
+class TrialTracker:
+    """Numbers the trials, and closes each exactly once."""
+
+    def __init__(self, last_number: int, request_timeout_ms: float) -> None:
+        """Number trials after `last_number`. The entry reports an unfinished request after `request_timeout_ms`."""
+        self.last_number = last_number
+        self.in_flight: dict[int, Trial] = {}
+        self.in_flight_with_faults = 0
+        """The number of trials in flight that have faults."""
+        self._loss_timeout_ms = request_timeout_ms + _TOKEN_EXPIRY_MS
+        self._awaiting_join: list[int] = []
+        self._last_report_ms: dict[str, float] = {}
+
+    def register(self, trial: Trial, faults: FaultSet) -> TrialToken:
+        """Start tracking a trial, and return its token, which names `faults`."""
+        self.last_number += 1
+        self.in_flight[self.last_number] = trial
+        self.in_flight_with_faults += bool(trial.faults)
+        return TrialToken(self.last_number, faults)
+
+    def on_report(self, now_ms: float, node: str, report: TrialReport) -> list[Trial]:
+        """Apply a node's report, and return the trials that it closes."""
+        self._last_report_ms[node] = now_ms
+        self._last_report_ms = {
+            name: report_ms
+            for name, report_ms in self._last_report_ms.items()
+            if now_ms - report_ms <= _NODE_SILENCE_TIMEOUT_MS
+        }
+        for observation in report.proxies:
+            for number in observation.trial_numbers:
+                if (trial := self.in_flight.get(number)) is not None:
+                    trial.calls[observation.proxy] = trial.calls.get(observation.proxy, 0) + 1
+        for outcome in report.outcomes:
+            if (trial := self.in_flight.get(outcome.trial_number)) is not None and trial.outcome is None:
+                trial.outcome = outcome
+                trial.ended_ms = now_ms
+                self._awaiting_join.append(outcome.trial_number)
+        closed = []
+        for number in report.unused:
+            if (trial := self.in_flight.get(number)) is not None and trial.outcome is None:
+                trial.unused = True
+                closed.append(self._close(number))
+        joined = self._take_joined()
+        lost = self._find_lost(now_ms, node, report.oldest_open_trial or 0)
+        return [*closed, *map(self._close, joined + lost)]
+
+    def _take_joined(self) -> list[int]:
+        """Remove and return the finished trials about which every other node has had time to report."""
+        # Two nodes suffice, because at most one of them is the trial's own.
+        slowest_nodes = sorted(self._last_report_ms.items(), key=lambda item: item[1])[:2]
+        joined: list[int] = []
+        waiting: list[int] = []
+        for number in self._awaiting_join:
+            trial = self.in_flight[number]
+            served = trial.outcome is not None and trial.outcome.result is ResponseClass.SERVED
+            until_ms = trial.ended_ms + (_REORDER_MARGIN_MS if served and trial.calls else _CAUTIOUS_REORDER_MARGIN_MS)
+            if all(node == trial.node or report_ms >= until_ms for node, report_ms in slowest_nodes):
+                joined.append(number)
+            else:
+                waiting.append(number)
+        self._awaiting_join = waiting
+        return joined
+
+    def _find_lost(self, now_ms: float, node: str, oldest_open_trial: int) -> list[int]:
+        """Return the expired trials that this node no longer has, and those of any node whose report is overdue."""
+        lost = []
+        for number, trial in self.in_flight.items():
+            age_ms = now_ms - trial.issued_ms
+            if age_ms <= _TOKEN_EXPIRY_MS:
+                break
+            if trial.outcome is None and (
+                age_ms > self._loss_timeout_ms or (trial.node == node and number < oldest_open_trial)
+            ):
+                lost.append(number)
+        return lost
+
+    def _close(self, number: int) -> Trial:
+        trial = self.in_flight.pop(number)
+        trial.closed = True
+        self.in_flight_with_faults -= bool(trial.faults)
+        return trial

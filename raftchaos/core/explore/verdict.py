@@ -1,0 +1,412 @@
+"""Derive the verdict of an exploration, which is a search for weak spots.
+
+The verdict is *failed* if a weak spot was confirmed, however the task ended, or if the steady state broke for requests
+that had been assigned no fault. It is *passed* only if every fault and every pair of faults has a result. Otherwise it
+is *inconclusive*, and the explanation lists the *gaps*: what the search did not cover, and why.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.core.evaluation.verdict import Conclusion, aborted_for_steady_state, conclude, first_assertion
+from raftchaos.core.explore import sequential
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.model.judged import Evaluation
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import CancelRequested
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.search import (
+    AllSetsHeld,
+    BrokenSetHadIdleFault,
+    BystandersSuffered,
+    CandidatesTouchedNothing,
+    EndpointsLeftOut,
+    EntryAbsent,
+    EntryIdle,
+    EntryLost,
+    ExperimentReason,
+    FailureBudgetSpent,
+    FindingsFull,
+    MoreWeakSpotsPossible,
+    NoFaultReachedRequests,
+    NotTriedTogether,
+    NoWeakSpotFound,
+    ProxiesNotReached,
+    ProxyLeftSearch,
+    RareEndpointsDominate,
+    SearchCost,
+    SearchCrashed,
+    SearchEndedEarly,
+    SearchGap,
+    SearchObstacle,
+    SearchOutOfTime,
+    SearchUnfinished,
+    SetInDoubt,
+    SetRunEnded,
+    SetsUndecided,
+    SetUnit,
+    TrafficSurveyed,
+    WeakSpotsFound,
+)
+from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.runs import RunStatus
+from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.model.weak_spots import (
+    Exploration,
+    ExplorationEndReason,
+    ExplorationRecord,
+    FaultSet,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    UndecidedReason,
+    fault_sets_to_settle,
+)
+
+_MAX_NAMES: Final = 3
+"""The number of proxies, endpoints or faults that a reason lists by name."""
+_GLOBAL_FAULT_AFTEREFFECT_MS: Final = 30_000
+"""The time after its end in which a global fault may still explain a breach of the steady state."""
+_MAX_UNSEARCHED_SHARE: Final = 0.2
+"""The share of requests to unsearched endpoints at which the results say too little about the service."""
+_UNINFORMATIVE_RUN_REASONS: Final = ("", run_reasons.STAGE_BROKE_SERVICE, run_reasons.CONDITION_FALSE)
+"""The reasons of runs that do not explain why a set is undecided."""
+_HEADER_PROBLEMS: Final = (
+    HeaderPropagation.DROPPED,
+    HeaderPropagation.REWRITTEN,
+    HeaderPropagation.SOMETIMES,
+    HeaderPropagation.NOT_HTTP,
+    HeaderPropagation.UNUSED,
+)
+"""The ways in which the trial header can fail to reach a proxy, in the order in which they are reported."""
+_PREMATURE_ENDINGS: Final = (ExplorationEndReason.NONE, ExplorationEndReason.BUDGET, ExplorationEndReason.FULL)
+_UNDECIDED_CAUSES: Final = (
+    UndecidedReason.NO_EFFECT,
+    UndecidedReason.ERROR_TEXT,
+    UndecidedReason.FAILS_SOMETIMES,
+    UndecidedReason.RARE,
+)
+"""The causes of an undecided set, in the order in which a user should address them."""
+
+
+def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
+    """Return the conclusion of a search whose runs have all ended, and whose steady state has been evaluated."""
+    task = progress.task
+    exploration = task.orchestration.explore
+    assert exploration is not None
+    ordinary_conclusion = conclude(progress, evaluation)
+    if ordinary_conclusion.status is TaskStatus.REVERT_FAILED or not task.targets:
+        return ordinary_conclusion
+    status = task.final or TaskStatus.COMPLETED
+    weak_spots = _new_weak_spots(exploration, task.searched.findings)
+    aborted = aborted_for_steady_state(task)
+    if aborted or evaluation.broken:
+        breach = (
+            ordinary_conclusion.explanation
+            if aborted
+            else Explanation.of(ReasonCategory.STEADY_STATE, evaluation.broken)
+        )
+        return Conclusion(status, Verdict.FAILED, _explain_breach(progress, exploration, breach).extended(weak_spots))
+    if weak_spots:
+        cost = _cost(task.searched.findings)
+        return Conclusion(
+            status, Verdict.FAILED, Explanation.of(None, weak_spots, cost, _caveat(progress, exploration))
+        )
+    if task.final is not None:
+        return ordinary_conclusion
+    return Conclusion(status, *_verdict_without_weak_spots(progress, exploration, evaluation))
+
+
+def _explain_breach(progress: Progress, exploration: Exploration, breach: Explanation) -> Explanation:
+    """Explain that the steady state broke during a search. That always has the category `steadyState`."""
+    inner_category = None if breach.category is ReasonCategory.STEADY_STATE else breach.category
+    if exploration.is_sequential:
+        if inner_category is None:
+            return breach
+        return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nestable_reasons(breach)))
+    search_state = progress.task.searched
+    global_fault = ""
+    if (
+        search_state.last_turn is not None
+        and not 0 < search_state.turn_ended_ms < progress.last_ended_ms - _GLOBAL_FAULT_AFTEREFFECT_MS
+    ):
+        global_fault = str(exploration.candidates[search_state.last_turn])
+    reason = BystandersSuffered(
+        inner_category, _nestable_reasons(breach), global_fault, bool(search_state.turn_ended_ms)
+    )
+    return Explanation.of(ReasonCategory.STEADY_STATE, reason)
+
+
+def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | MoreWeakSpotsPossible | None:
+    """Return why a search that found weak spots may have missed others."""
+    task = progress.task
+    if task.final is not None:
+        status_says_all = task.explanation.reasons in ((), (CancelRequested(),))
+        return (
+            None
+            if status_says_all
+            else SearchEndedEarly(task.explanation.category, _nestable_reasons(task.explanation))
+        )
+    if exploration.is_sequential:
+        return None
+    gaps = tuple(_undecided_set_gaps(progress, exploration, fault_sets_to_settle(exploration, task.searched.findings)))
+    return MoreWeakSpotsPossible(gaps) if gaps else None
+
+
+def _nestable_reasons(explanation: Explanation) -> tuple[ExperimentReason, ...]:
+    """Return the reasons of an early end in the type that a search reason can hold. None of them is a search reason."""
+    return tuple(reason for reason in explanation.reasons if isinstance(reason, ExperimentReason))
+
+
+def _verdict_without_weak_spots(
+    progress: Progress, exploration: Exploration, evaluation: Evaluation
+) -> tuple[Verdict, Explanation]:
+    search_state = progress.task.searched
+    findings = search_state.findings
+    if violated := first_assertion(evaluation, held=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated)
+    if search_state.over == run_reasons.DEFECT:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
+    if exploration.is_sequential:
+        return _verdict_of_sequential_search(progress, exploration, evaluation)
+    if not findings.requests and exploration.entry in search_state.absent:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
+    if not findings.requests:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, EntryIdle(exploration.entry))
+    if exploration.look_only:
+        survey = TrafficSurveyed(findings.requests, findings.seconds)
+        return Verdict.OBSERVED, Explanation.of(None, survey, *_unreached_proxy_gaps(exploration, search_state))
+
+    cells = fault_sets_to_settle(exploration, findings)
+    gaps = (*_unreached_proxy_gaps(exploration, search_state), *_undecided_set_gaps(progress, exploration, cells))
+    unsearched = tuple(findings.unsearched[:_MAX_NAMES])
+    no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), gaps)
+    if gaps:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
+    if findings.unsearched_share >= _MAX_UNSEARCHED_SHARE:
+        rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched)
+        return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
+    # Missing samples alone do not count here: the more requests take part, the fewer are left for the probes.
+    if evaluation.unknown and any(probe.whole.bad or probe.unknown for probe in evaluation.probes):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
+    if undecided := first_assertion(evaluation, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
+
+    unreached_sets = [cell.faults for cell in cells if cell.state is not FaultSetState.HELD]
+    return Verdict.PASSED, Explanation.of(
+        None,
+        _summarize_held_sets(no_weak_spot, len(cells), _set_unit(exploration, cells), unreached_sets),
+        _cost(findings),
+        EndpointsLeftOut(unsearched) if unsearched else None,
+        NotTriedTogether(NameSample.of(exploration.mutually_exclusive_proxies, _MAX_NAMES))
+        if exploration.mutually_exclusive_proxies
+        else None,
+    )
+
+
+def _verdict_of_sequential_search(
+    progress: Progress, exploration: Exploration, evaluation: Evaluation
+) -> tuple[Verdict, Explanation]:
+    """Return the verdict of a search that ran its sets as steps, and in which no set broke the service."""
+    findings = progress.task.searched.findings
+    sets = list(sequential.set_states(progress))
+    gap = _gap_in_sets(progress, exploration, evaluation, sets)
+    no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), (gap,) if gap else ())
+    if gap:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
+    if evaluation.unknown:
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
+    if undecided := first_assertion(evaluation, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
+    unreached_sets = [faults for _, faults, state in sets if state is not FaultSetState.HELD]
+    return Verdict.PASSED, Explanation.of(
+        None, _summarize_held_sets(no_weak_spot, len(sets), "sets", unreached_sets), _cost(findings)
+    )
+
+
+def _gap_in_sets(
+    progress: Progress,
+    exploration: Exploration,
+    evaluation: Evaluation,
+    sets: list[tuple[int, FaultSet, FaultSetState]],
+) -> SearchGap | None:
+    """Return what is missing from a search that ran its sets as steps. Each set comes with its step and its state."""
+    undecided = [
+        (step, faults) for step, faults, state in sets if state in (FaultSetState.OPEN, FaultSetState.UNDECIDED)
+    ]
+    if undecided:
+        step, faults = undecided[0]
+        obstacle = _obstacle_of_step(progress, step, evaluation)
+        return SetsUndecided(len(undecided), len(sets), "sets", _fault_names(exploration, faults), obstacle)
+    exercised = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
+    idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
+    if idle_faults:
+        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle_faults)), _MAX_NAMES))
+    return None
+
+
+def _summarize_held_sets(
+    no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreached_sets: list[FaultSet]
+) -> AllSetsHeld:
+    """Summarize a search in which all sets held, except the `unreached_sets`, which no request encountered."""
+    single_faults = sum(len(faults) == 1 for faults in unreached_sets)
+    return AllSetsHeld(
+        no_weak_spot.seconds,
+        no_weak_spot.has_known_weak_spots,
+        held=total - len(unreached_sets),
+        total=total,
+        unit=unit,
+        unreached_faults=single_faults,
+        unused_combinations=len(unreached_sets) - single_faults,
+    )
+
+
+def _obstacle_of_step(progress: Progress, step: int, evaluation: Evaluation) -> SearchObstacle | SteadyStateReason:
+    """Return why the set that ran as this step has no result."""
+    if progress.task.searched.over == run_reasons.FAILURE_BUDGET_SPENT:
+        return FailureBudgetSpent()
+    if progress.task.searched.over:
+        return SearchOutOfTime(samples_customers=False)
+    if evaluation.unknown:
+        return evaluation.unknown
+    for run in progress.runs:
+        if run.id.step == step and run.reason not in _UNINFORMATIVE_RUN_REASONS:
+            return SetRunEnded(run.reason)
+    return BrokenSetHadIdleFault()
+
+
+def _new_weak_spots(exploration: Exploration, findings: Findings) -> WeakSpotsFound | None:
+    """Summarize the weak spots that the experiment does not list as known, or return None if there are none."""
+    spots = [
+        spot.faults for spot in findings.weak_spots if not _contains_known_set(spot.faults, set(exploration.known))
+    ]
+    if not spots:
+        return None
+    return WeakSpotsFound(len(spots), findings.seconds, _fault_names(exploration, min(spots, key=len)))
+
+
+def _cost(findings: Findings) -> SearchCost:
+    return SearchCost(findings.participants, findings.failed)
+
+
+def _unreached_proxy_gaps(exploration: Exploration, search_state: ExplorationRecord) -> Iterator[SearchGap]:
+    """Yield a gap for each way in which the trial header failed to reach some proxies."""
+    problem_by_proxy = _header_problems(exploration, search_state)
+    for problem in _HEADER_PROBLEMS:
+        if proxies := [proxy for proxy, passing in problem_by_proxy.items() if passing is problem]:
+            yield ProxiesNotReached(
+                NameSample.of(proxies, _MAX_NAMES),
+                problem,
+                exploration.header,
+                exploration.entry,
+                search_state.findings.header_reaches_no_proxy,
+            )
+
+
+def _header_problems(exploration: Exploration, search_state: ExplorationRecord) -> dict[str, HeaderPropagation]:
+    """Return the known problem of each proxy at which requests cannot reliably get their assigned faults."""
+    passing_by_proxy = {reach.proxy: reach.passing for reach in search_state.findings.reach}
+    if not passing_by_proxy:
+        return {}
+    problems = {}
+    for index, candidate in enumerate(exploration.candidates):
+        passing = passing_by_proxy.get(candidate.proxy, HeaderPropagation.UNUSED)
+        # A global fault needs only traffic, not the header.
+        is_reachable = (
+            passing is not HeaderPropagation.UNUSED if candidate.everybody else passing is HeaderPropagation.ARRIVES
+        )
+        is_unobserved = passing is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent
+        if not (is_reachable or is_unobserved or (index,) in exploration.known):
+            problems[candidate.proxy] = passing
+    return problems
+
+
+def _undecided_set_gaps(
+    progress: Progress, exploration: Exploration, cells: list[FaultSetResult]
+) -> Iterator[SearchGap]:
+    """Yield the gap for the sets without a result, except those that `_unreached_proxy_gaps` already explains."""
+    search_state = progress.task.searched
+    findings = search_state.findings
+    unreached = _header_problems(exploration, search_state)
+
+    def is_undecided(cell: FaultSetResult) -> bool:
+        proxies = _proxies_of(exploration, cell.faults)
+        if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached):
+            return False
+        # Proxies only appear never to be used together if one of them was absent from the search.
+        return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent)
+
+    undecided = [cell for cell in cells if is_undecided(cell)]
+    if undecided:
+        example_cell, obstacle = _main_obstacle(progress, exploration, undecided)
+        example = _fault_names(exploration, example_cell.faults)
+        yield SetsUndecided(len(undecided), len(cells), _set_unit(exploration, cells), example, obstacle)
+    elif findings.ending in _PREMATURE_ENDINGS and (findings.ending or exploration.at_once > 2):
+        yield SearchUnfinished(_lost_entry(progress) or _exhausted_limit(findings))
+    elif not unreached and cells and all(cell.state is FaultSetState.NEVER_TOGETHER for cell in cells):
+        yield NoFaultReachedRequests()
+
+
+def _main_obstacle(
+    progress: Progress, exploration: Exploration, undecided: list[FaultSetResult]
+) -> tuple[FaultSetResult, SearchObstacle]:
+    """Return the obstacle that the user should address first, with one of the undecided sets as an example."""
+    search_state = progress.task.searched
+    if entry_lost := _lost_entry(progress):
+        return undecided[0], entry_lost
+    for cell in undecided:
+        if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent}):
+            return cell, ProxyLeftSearch(absent_proxies[0])
+    cause = next(
+        (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided)), UndecidedReason.RARE
+    )
+    example = next((cell for cell in undecided if cell.doubt is cause), undecided[0])
+    cut_short = (
+        cause in (UndecidedReason.RARE, UndecidedReason.FAILS_SOMETIMES)
+        and search_state.findings.ending in _PREMATURE_ENDINGS
+    )
+    return example, _exhausted_limit(search_state.findings) if cut_short else SetInDoubt(cause)
+
+
+def _proxies_of(exploration: Exploration, faults: FaultSet) -> set[str]:
+    return {exploration.candidates[index].proxy for index in faults}
+
+
+def _exhausted_limit(findings: Findings) -> SearchObstacle:
+    """Return the limit that ended a search: the space for findings, the failure budget, or the deadline."""
+    if findings.ending is ExplorationEndReason.FULL:
+        return FindingsFull()
+    if findings.ending is ExplorationEndReason.BUDGET:
+        return FailureBudgetSpent(findings.failed)
+    return SearchOutOfTime(findings.remaining_seconds or 0)
+
+
+def _lost_entry(progress: Progress) -> EntryLost | None:
+    """Return the last loss of a node, if the search ended because no node with the entry proxy was left."""
+    lost_runs = [
+        run for run in progress.runs if run.status is not RunStatus.SUCCEEDED and run.reason != run_reasons.NO_ENTRY
+    ]
+    if progress.task.searched.over != run_reasons.NO_ENTRY or not lost_runs:
+        return None
+    last_run = max(lost_runs, key=lambda run: run.ended_ms)
+    return EntryLost(last_run.node, last_run.reason or str(last_run.status))
+
+
+def _contains_known_set(faults: FaultSet, known: set[FaultSet]) -> bool:
+    return any(subset in known for size in range(1, len(faults) + 1) for subset in combinations(faults, size))
+
+
+def _fault_names(exploration: Exploration, faults: FaultSet) -> tuple[str, ...]:
+    return tuple(str(exploration.candidates[index]) for index in faults)
+
+
+def _set_unit(exploration: Exploration, cells: list[FaultSetResult]) -> SetUnit:
+    has_pairs = exploration.at_once > 1 and any(len(cell.faults) > 1 for cell in cells)
+    return "faultsAndPairs" if has_pairs else "faults"

@@ -1,0 +1,76 @@
+"""The audit trail: which caller sent which command, from where, and with what result.
+
+The replicated state holds only the index of the newest record. Each peer stores the records through an `AuditSink`. A
+repeated request or halt changes nothing and produces no record. Records contain no secrets, hashes of secrets, or keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from raftchaos.core.fsm import commands
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.commands import Command
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.ports.components import CommittedEntry
+from raftchaos.model.api.access import AuditCaller, AuditLine, AuditOutcome
+from raftchaos.records.record import to_plain
+
+ACCEPTED: Final = "ok"
+_MAX_TEXT_LENGTH: Final = 256
+_MAX_ITEMS: Final = 10  # Further items of a list or dict are only counted.
+_MAX_DEPTH: Final = 3
+_OMITTED_FIELDS: Final[dict[type[Command], frozenset[str]]] = {
+    commands.AdmitNode: frozenset({"key"}),
+    commands.RegisterNode: frozenset({"capabilities"}),
+    commands.CreateToken: frozenset({"digest"}),
+    commands.CreateJoinToken: frozenset({"key"}),
+    commands.TrustAuthority: frozenset({"certificate"}),
+}
+"""The fields that are derived from a secret, or that are long and of no use to a reader."""
+
+
+AuditSink = Callable[[int, AuditLine], None]
+"""Receives the log index of the previous record, and the new record.
+
+The sink is called on the thread that applies commands, so it must not block or raise.
+"""
+
+
+def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, result: CommandResult) -> AuditLine:
+    """Return the audit record of an applied command."""
+    actor = AuditCaller(caller.name, caller.role, caller.address, caller.way)
+    outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _truncate(result["error"]))
+    return AuditLine(entry.index, entry.wall_ms, actor, command.kind, summarize_command(command), outcome)
+
+
+def summarize_command(command: Command) -> dict[str, Any]:
+    """Return the fields of a command for its audit record: truncated, JSON-safe, and named as in the API."""
+    if isinstance(command, commands.SubmitTask):
+        # The experiment may be long, and readers of the trail need not see the parameters of its faults.
+        experiment = command.orchestration
+        summary = {
+            "name": experiment.name,
+            "mode": experiment.mode,
+            "steps": len(experiment.steps),
+            "sha256": experiment.digest,
+        }
+        return {"id": _truncate(command.id), "orchestration": summary}
+    omitted = _OMITTED_FIELDS.get(type(command), ())
+    return {name: _truncate(value) for name, value in to_plain(command).items() if name not in omitted}
+
+
+def _truncate(value: Any, depth: int = _MAX_DEPTH) -> Any:
+    """Truncate long strings, long collections and deep nesting in a value."""
+    if isinstance(value, str):
+        return value if len(value) <= _MAX_TEXT_LENGTH else value[: _MAX_TEXT_LENGTH - 1] + "…"
+    if not isinstance(value, list | tuple | dict):
+        return value
+    if not depth:
+        return f"{len(value)} more"
+    if isinstance(value, dict):
+        truncated = {_truncate(key): _truncate(value[key], depth - 1) for key in sorted(value)[:_MAX_ITEMS]}
+        return {**truncated, "…": f"{len(value) - _MAX_ITEMS} more"} if len(value) > _MAX_ITEMS else truncated
+    overflow_marker = [f"… {len(value) - _MAX_ITEMS} more"] if len(value) > _MAX_ITEMS else []
+    return [_truncate(item, depth - 1) for item in value[:_MAX_ITEMS]] + overflow_marker

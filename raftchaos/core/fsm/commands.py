@@ -1,0 +1,522 @@
+"""The commands of the replicated log, which are the only way to change the replicated state.
+
+A command is plain data. Its proposer evaluates everything that could differ between peers (clocks, templates, cron
+expressions, schemas), and `apply` only compares and copies. On the wire and in the Raft log, a command is the msgpack
+array `[version, kind, fields, caller]`. The caller is nil if a peer issued the command on its own.
+
+The meaning and the fields of a kind never change once it is released. A change needs a new kind, whose `since` names
+its first release. `Halt`, and the commands that a peer sends before its release is known (`RegisterNode` and
+`AdmitNode`), can never be replaced.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Final
+
+from msgspec import Raw, Struct, field
+
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.model.judged import BreachLocation, Evaluation
+from raftchaos.model.probe_counts import CountsUnderFaults
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
+from raftchaos.model.roles import ASSIGNABLE_ROLES
+from raftchaos.model.runs import Survival
+from raftchaos.model.schedules import EpochMs, Freeze, Schedule
+from raftchaos.model.weak_spots import Findings
+from raftchaos.records import record
+from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
+from raftchaos.records.record import Count, Finite, Integer, Record
+
+VERSION = 2
+"""The format version of commands; see `raftchaos.records.formats` for when to raise it."""
+FIRST_RELEASE = "0.1.0"
+"""The first release, whose commands every release knows."""
+
+
+class Command(Record, frozen=True):
+    """The base class of all commands. The class name determines the `kind`, which tags it on the wire."""
+
+    kind: ClassVar[str]
+    since: ClassVar[str] = FIRST_RELEASE
+    """The release that introduced this kind. It is proposed only once all nodes run at least that release."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        cls.kind = cls.__name__[0].lower() + cls.__name__[1:]
+
+
+class LeaderCommand(Command, frozen=True):
+    """The base class of commands that only the leader proposes. They are refused once a later term has begun."""
+
+    term: Count
+
+
+class LeaderStarted(LeaderCommand, frozen=True):
+    """Announce a new leader and its term. This is every leader's first command."""
+
+    leader: str
+
+
+class AdmitNode(Command, frozen=True):
+    """Bind a node name to the data directory and key of a peer that is about to become a member."""
+
+    name: str
+    directory: str
+    raft_address: str
+    api_address: str
+    key: str = ""
+    """The SHA-256 hash of the public key in the peer's certificate request, or empty if it made none."""
+
+
+class RegisterNode(Command, frozen=True):
+    """Register a new incarnation (start) of a peer, which has reverted all faults of earlier ones."""
+
+    name: str
+    incarnation: Count
+    directory: str
+    raft_address: str
+    api_address: str
+    labels: dict[str, str] = field(default_factory=dict)
+    capabilities: list[str] = field(default_factory=list)
+    proxies: list[str] = field(default_factory=list)
+    version: str = ""
+    notifiers: list[str] = field(default_factory=list)
+    """The names of the receivers to which the peer delivers notices while it leads."""
+    environment: str = ""
+
+
+class UpdateProxies(Command, frozen=True):
+    """Update the names of a node's proxies."""
+
+    name: str
+    incarnation: Count
+    proxies: list[str]
+    called: list[str] = field(default_factory=list)
+
+
+class NodeFailed(LeaderCommand, frozen=True):
+    """Mark a node as failed: its lease and its time to revert have passed without a renewal."""
+
+    name: str
+    incarnation: Count
+
+
+class NodeActive(LeaderCommand, frozen=True):
+    """Mark a failed node as active: it responds again and has applied its own `NodeFailed`."""
+
+    name: str
+    incarnation: Count
+
+
+class NodeDegraded(LeaderCommand, frozen=True):
+    """Mark a responsive node as degraded, or as healthy again if `reasons` is empty."""
+
+    name: str
+    incarnation: Count
+    reasons: list[str]
+
+
+class DrainNode(Command, frozen=True):
+    """Stop giving a node new runs, or start again if `drained` is false."""
+
+    name: str
+    drained: bool
+
+
+class RemoveNode(Command, frozen=True):
+    """Remove a node from the registry. The command is refused while the node has live runs.
+
+    If `directory` is set, it must match the node's. A removal that is retried after a leader change then cannot remove
+    a new peer that has taken the name in the meantime.
+    """
+
+    name: str
+    directory: str = ""
+
+
+class SubmitTask(Command, frozen=True):
+    """Accept an experiment as a task. The submitter chooses `id`, which also deduplicates the request."""
+
+    id: str
+    orchestration: ResolvedOrchestration
+
+
+class ApproveTask(Command, frozen=True):
+    """Approve a task that is awaiting approval. The caller must not be the submitter."""
+
+    id: str
+
+
+class CancelTask(Command, frozen=True):
+    """Revert a task's active faults and end it as cancelled."""
+
+    id: str
+    reason: str = ""
+
+
+class PauseTask(Command, frozen=True):
+    """Revert a task's active faults and suspend it until `ResumeTask`."""
+
+    id: str
+
+
+class ResumeTask(Command, frozen=True):
+    """Resume a paused task, whose runs get new attempts for their remaining time."""
+
+    id: str
+
+
+class PlanRuns(LeaderCommand, frozen=True):
+    """Add planned runs to a task. Each run is given as its ID and its duration in seconds."""
+
+    task: str
+    runs: list[tuple[str, Finite]]
+
+
+class OmitRuns(LeaderCommand, frozen=True):
+    """Add runs like `PlanRuns`, but skip them immediately because their step's condition does not hold."""
+
+    task: str
+    runs: list[tuple[str, Finite]]
+
+
+class ReplacePods(LeaderCommand, frozen=True):
+    """Update the pods that each step of a task targets, because some have been replaced."""
+
+    id: str
+    pods: list[tuple[Pod, ...]]
+    ended_ms: Count
+    """The time at which the task's last run had ended when the pods were looked up.
+
+    The pods of a run that ended later may have been replaced as well.
+    """
+
+
+class SkipRun(LeaderCommand, frozen=True):
+    """Skip a planned run."""
+
+    run: str
+    reason: str
+
+
+class WindDownTask(LeaderCommand, frozen=True):
+    """Begin to end a task. `final` is the status that it gets once all faults are reverted."""
+
+    id: str
+    final: str
+    explanation: Explanation = Explanation()
+
+
+class JudgeStep(LeaderCommand, frozen=True):
+    """Record how the service fared under a step. If a stage of a bisection broke it, that stage ends."""
+
+    id: str
+    iteration: Count
+    step: Count
+    survival: Survival
+    node: str = ""
+    """The node that the result is about, or empty for all nodes."""
+    doubt: SteadyStateReason | None = None
+    """Why the result is unclear."""
+    under: tuple[CountsUnderFaults, ...] = ()
+    """The counts of each probe during the step."""
+    rest: bool = False
+    """Whether the service has to recover before the next fault."""
+    broke_in: BreachLocation | None = None
+    """The place of the breach, which is set only if the breach ends the task."""
+
+
+class RecordFindings(LeaderCommand, frozen=True):
+    """Replace the recorded findings of an exploration."""
+
+    id: str
+    findings: Findings
+
+
+class EndSearch(LeaderCommand, frozen=True):
+    """End an exploration and revert its runs. The task then finishes as usual."""
+
+    id: str
+    reason: str
+
+
+class WatchRecovery(LeaderCommand, frozen=True):
+    """Begin to wait for the service to recover, after all runs of a task have ended."""
+
+    id: str
+    judged: Evaluation = Evaluation()
+    """The evaluation of the time during which faults were active."""
+
+
+class CallHooks(LeaderCommand, frozen=True):
+    """Mark a task's start or end hooks as due. The task waits until they have been called."""
+
+    id: str
+    at: HookAt
+    judged: Evaluation = Evaluation()
+    """The final evaluation, which is recorded first because a hook may take the service down."""
+
+
+class HookCalled(Command, frozen=True):
+    """Record that a node has called a hook. `failure` is None if the call succeeded."""
+
+    id: str
+    hook: Count
+    at: HookAt
+    failure: ProbeFailure | None = None
+
+
+class FinishTask(LeaderCommand, frozen=True):
+    """Give a task whose runs have all ended its final status, and a verdict from the leader's evaluation."""
+
+    id: str
+    judged: Evaluation = Evaluation()
+
+
+class StartRun(Command, frozen=True):
+    """Request a run for a node, with the targets that the node has resolved. The run is granted or refused."""
+
+    run: str
+    node: str
+    incarnation: Count
+    directory: str
+    targets: list[str]
+
+
+class RunActive(Command, frozen=True):
+    """Report that the faults of a granted run are active."""
+
+    run: str
+    node: str
+    incarnation: Count
+
+
+class RunFinished(Command, frozen=True):
+    """Report that a run has ended. Its faults are reverted, unless the status is `revertFailed`."""
+
+    run: str
+    node: str
+    incarnation: Count
+    status: str
+    reason: str = ""
+    effects: list[dict[str, Integer]] = field(default_factory=list)
+
+
+class SaveSchedule(Command, frozen=True):
+    """Add a schedule, or replace the one with the same name and keep its history."""
+
+    schedule: Schedule
+
+
+class SuspendSchedule(Command, frozen=True):
+    """Suspend a schedule, or resume it at `next_ms` if `suspended` is false."""
+
+    name: str
+    suspended: bool
+    next_ms: EpochMs
+
+
+class DropSchedule(Command, frozen=True):
+    """Delete a schedule. Tasks that it has started continue."""
+
+    name: str
+
+
+class FireSchedule(LeaderCommand, frozen=True):
+    """Start the task of a schedule that was due at `at_ms`, and make it due again at `next_ms`.
+
+    If `reason` is set, it is recorded and no task starts. If neither `reason` nor `orchestration` is set, the command
+    only corrects a due time that was computed by a clock that was ahead. A second command with the same `at_ms` is
+    refused.
+    """
+
+    name: str
+    at_ms: EpochMs
+    next_ms: EpochMs
+    orchestration: ResolvedOrchestration | None = None
+    """The experiment, with freshly resolved pods."""
+    reason: str = ""
+
+
+class AddFreeze(Command, frozen=True):
+    """Add a freeze: a period during which no task is accepted."""
+
+    freeze: Freeze
+
+
+class DropFreeze(Command, frozen=True):
+    """Delete a freeze, ending it early."""
+
+    id: str
+
+
+class Halt(Command, frozen=True):
+    """Stop all faults until the halt is lifted. `id` is remembered, so that a late duplicate has no effect."""
+
+    id: str
+    reason: str
+    origin: str
+
+
+class Resume(Command, frozen=True):
+    """Lift the named halts. Other halts stay in effect."""
+
+    halts: list[str]
+
+
+class CreateToken(Command, frozen=True):
+    """Issue an API token that is valid for `seconds`. `digest` is the SHA-256 hash of its secret."""
+
+    id: str
+    name: str
+    role: str
+    digest: bytes
+    seconds: Finite
+
+
+class CreateJoinToken(Command, frozen=True):
+    """Issue a join token that is valid for `seconds`, for one peer if `single`. `key` is its public key."""
+
+    id: str
+    key: bytes
+    seconds: Finite
+    single: bool
+
+
+class RevokeToken(Command, frozen=True):
+    """Revoke a token, given its ID or its name."""
+
+    id: str
+
+
+class SpendJoinToken(Command, frozen=True):
+    """Use a join token that a peer has proved to hold. The result says whether it is valid for that peer."""
+
+    id: str
+    name: str
+    directory: str
+
+
+class TrustAuthority(Command, frozen=True):
+    """Trust an additional CA, or replace all trusted CAs with it if `only` is set."""
+
+    fingerprint: str
+    certificate: str
+    only: bool = False
+
+
+class SignWith(Command, frozen=True):
+    """Make a trusted CA the one that signs new certificates."""
+
+    fingerprint: str
+
+
+class DropAuthority(Command, frozen=True):
+    """Stop trusting a CA."""
+
+    fingerprint: str
+
+
+class ReportIdentity(Command, frozen=True):
+    """Report the CAs that a node trusts and the issuer of its certificate. A voter lists only CAs whose keys it has."""
+
+    name: str
+    incarnation: Count
+    trusts: list[str]
+    issuer: str
+
+
+class NoticesDelivered(Command, frozen=True):
+    """Record that the leader has delivered these notices to a receiver."""
+
+    notifier: str
+    ids: list[str]
+
+
+KINDS: dict[str, type[Command]] = {
+    cls.kind: cls for cls in (*Command.__subclasses__(), *LeaderCommand.__subclasses__()) if cls is not LeaderCommand
+}
+
+
+class UnknownCommandError(RaftchaosError):
+    """A command is from another release. The peer must stop, because skipping it would make the replica diverge."""
+
+
+_NO_CALLER: Final = Raw(record.pack(None))
+
+
+class _CommandEnvelope(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """An encoded command. Its fields stay undecoded until its kind is known."""
+
+    version: int
+    kind: str
+    fields: Raw
+    caller: Raw = _NO_CALLER
+
+
+def encode(command: Command, caller: Caller | None = None) -> bytes:
+    """Encode a command and its caller. Equal commands give equal bytes on every peer."""
+    return record.pack((VERSION, command.kind, command, caller))
+
+
+def kind_of(data: bytes) -> type[Command]:
+    """Return the class of an encoded command without decoding its fields.
+
+    Raises:
+        KeyError: If the kind is unknown.
+    """
+    return KINDS[record.unpack(data, _CommandEnvelope).kind]
+
+
+def decode(data: bytes) -> Command:
+    """Decode a command and discard its caller. See `decode_with_caller` for the errors."""
+    return decode_with_caller(data)[0]
+
+
+def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
+    """Decode and type-check a command and its caller.
+
+    Every peer raises the same class of error for the same bytes, but the messages may differ.
+
+    Raises:
+        UnknownCommandError: If the kind, the version, a field or the caller's role is from another release.
+        UsageError: If the bytes are not a valid command.
+    """
+    try:
+        envelope = record.unpack(data, _CommandEnvelope)
+    except ValueError as error:
+        raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
+    command_type = KINDS.get(envelope.kind)
+    if envelope.version != VERSION or command_type is None:
+        description = (
+            f"the command {envelope.kind!r} of version {envelope.version}, this release knows version {VERSION}"
+        )
+        raise _unknown_command_error(description, EARLIER_BUILD_HINT if envelope.version < VERSION else UPGRADE_HINT)
+    try:
+        command = record.unpack(envelope.fields, command_type)
+        caller = None if envelope.caller == _NO_CALLER else record.unpack(envelope.caller, Caller)
+    except ValueError as error:
+        unknown_fields = _unknown_fields(envelope.fields, command_type)
+        if unknown_fields:
+            names = ", ".join(sorted(unknown_fields))
+            raise _unknown_command_error(
+                f"the command {envelope.kind!r} with fields that this release does not know: {names}"
+            ) from None
+        raise UsageError(f"found wrong fields for the command {envelope.kind!r}: {error}") from None
+    if caller is not None and caller.role not in ASSIGNABLE_ROLES:
+        raise _unknown_command_error(f"the command {envelope.kind!r} of a caller with the role {caller.role!r}")
+    return command, caller
+
+
+def _unknown_fields(fields: Raw, command_type: type[Command]) -> set[str]:
+    try:
+        return record.unpack(fields, dict[str, Raw]).keys() - set(command_type.__struct_encode_fields__)
+    except ValueError:
+        return set()
+
+
+def _unknown_command_error(description: str, hint: str = UPGRADE_HINT) -> UnknownCommandError:
+    return UnknownCommandError(f"found {description}", hint=hint)

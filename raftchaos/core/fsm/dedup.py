@@ -1,0 +1,93 @@
+"""Request deduplication, which makes it safe to retry a proposal (Ongaro's dissertation, 6.3).
+
+Every proposal has a request ID. The ID contains the peer's incarnation, so that a late result never matches a request
+that was made after a restart. A task submission is the exception: its request ID is derived from the task's ID alone.
+
+The state machine caches the results of recent requests, so that a retry changes nothing and gets the same result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from raftchaos import limits
+from raftchaos.records.record import pack, unpack
+
+
+class RequestIdGenerator:
+    """Generates the request IDs of one incarnation. A peer must have only one, since two would collide."""
+
+    def __init__(self, name: str, incarnation: int) -> None:
+        self._prefix = f"{name}:{incarnation}:"
+        self._count = 0
+
+    def next(self) -> str:
+        """Return an unused ID. A retried proposal must reuse its original ID instead."""
+        self._count += 1
+        return f"{self._prefix}{self._count}"
+
+
+def submission_request_id(task: str) -> str:
+    """Return the request ID for the submission of a task."""
+    return f"task:{task}"
+
+
+_MAX_GENERATION_ENTRIES: Final = limits.MAX_DEDUP_REQUESTS // 2
+_MAX_GENERATION_BYTES: Final = limits.MAX_DEDUP_BYTES // 2
+
+CachedResult = tuple[str, bytes]
+"""A request ID and its encoded result."""
+
+
+class ResultCache:
+    """The results of recent requests, by request ID. Only the state machine changes it.
+
+    The cache is part of the replicated state, so every peer forgets the same IDs at the same log index. It has two
+    generations, each with half of the capacity. When the younger one is full, the older one is dropped.
+    """
+
+    def __init__(self, older: Iterable[CachedResult] = (), younger: Iterable[CachedResult] = ()) -> None:
+        self._older: dict[str, bytes] = dict(older)
+        self._younger: dict[str, bytes] = dict(younger)
+        self._younger_bytes = sum(len(key) + len(value) for key, value in self._younger.items())
+
+    def __len__(self) -> int:
+        return len(self._older) + len(self._younger)
+
+    def find(self, request_id: str) -> dict[str, Any] | None:
+        """Return the cached result of a request, or None."""
+        data = self._younger.get(request_id)
+        if data is None:
+            data = self._older.get(request_id)
+        return None if data is None else unpack(data, dict)
+
+    def contains(self, request_id: str) -> bool:
+        """Return whether the result of a request is cached."""
+        return request_id in self._younger or request_id in self._older
+
+    def remember(self, request_id: str, result: dict[str, Any]) -> None:
+        """Cache the result of a new request, unless its ID is empty."""
+        if not request_id:
+            return
+        data = pack(result)
+        if (
+            len(self._younger) >= _MAX_GENERATION_ENTRIES
+            or self._younger_bytes + len(request_id) + len(data) > _MAX_GENERATION_BYTES
+        ):
+            self._older = self._younger
+            self._younger = {}
+            self._younger_bytes = 0
+        self._younger[request_id] = data
+        self._younger_bytes += len(request_id) + len(data)
+
+    def forget_node(self, name: str) -> None:
+        """Drop the requests of a removed node, because a new peer with its name would reuse the IDs."""
+        prefix = f"{name}:"
+        self._older = {key: value for key, value in self._older.items() if not key.startswith(prefix)}
+        self._younger = {key: value for key, value in self._younger.items() if not key.startswith(prefix)}
+        self._younger_bytes = sum(len(key) + len(value) for key, value in self._younger.items())
+
+    def generations(self) -> tuple[list[CachedResult], list[CachedResult]]:
+        """Return the entries of the older and of the younger generation, in insertion order."""
+        return list(self._older.items()), list(self._younger.items())

@@ -1,0 +1,181 @@
+"""The invariants of the replicated state, which hold after any sequence of commands.
+
+Tests and simulations check all of them after every command. A peer checks the referential integrity of each snapshot
+that it restores.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import product
+
+from raftchaos import limits
+from raftchaos.core.fsm.progress import slot_of
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
+from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.runs import ANY_NODE, Run, RunStatus
+from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.tasks import Task
+
+_STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
+
+
+def check(state: ClusterState) -> list[str]:
+    """Return a message for each invariant that the state violates."""
+    return [
+        *check_integrity(state),
+        *_check_live_runs(state),
+        *_check_blast_radius(state),
+        *_check_tasks(state),
+        *_check_halts(state),
+        *_check_sizes(state),
+    ]
+
+
+def check_integrity(state: ClusterState) -> list[str]:
+    """Return a message for each inconsistent key or dangling reference. A snapshot with any is rejected."""
+    return [*_check_keys(state), *_check_references(state)]
+
+
+def _check_keys(state: ClusterState) -> Iterator[str]:
+    tables: Iterable[tuple[str, dict[object, object]]] = (
+        ("node", {key: node.name for key, node in state.nodes.items()}),
+        ("task", {key: task.id for key, task in state.tasks.items()}),
+        ("run", {key: run.id for key, run in state.runs.items()}),
+        ("unreverted run", {key: run.id for key, run in state.unreverted.items()}),
+        ("halt", {key: record.id for key, record in state.halts.items()}),
+        ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
+        ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
+    )
+    for kind, table in tables:
+        yield from (f"the {kind} {key} calls itself {own_id}" for key, own_id in table.items() if key != own_id)
+    if state.access.signer and state.access.signer not in state.access.authorities:
+        yield "the signing CA is not trusted"
+    yield from (f"the task {key} is unfinished and finished" for key in sorted(state.tasks) if key in state.finished)
+    yield from (f"the halt {key} is lifted and in force" for key in sorted(state.halts) if key in state.lifted)
+
+
+def _check_references(state: ClusterState) -> Iterator[str]:
+    for key in sorted(state.runs):
+        run = state.runs[key]
+        task = state.tasks.get(key.task)
+        if task is None:
+            yield f"the run {key} belongs to no unfinished task"
+        elif not 0 <= key.step < len(task.orchestration.steps):
+            yield f"the run {key} belongs to no step"
+        elif run.node != ANY_NODE and run.node not in task.targets:
+            yield f"the run {key} is on {run.node}, which is not a target"
+        elif key.node != ANY_NODE and key.node != run.node:
+            yield f"the run {key} is on {run.node}"
+    for key in sorted(state.unreverted):
+        run = state.unreverted[key]
+        if run.status is not RunStatus.REVERT_FAILED:
+            yield f"the unreverted run {key} is {run.status}"
+        if run.node not in state.nodes:
+            yield f"the unreverted run {key} is on {run.node}, which is not a node"
+
+
+def _check_live_runs(state: ClusterState) -> Iterator[str]:
+    for key in sorted(state.runs):
+        run = state.runs[key]
+        if not run.live:
+            continue
+        node = state.nodes.get(run.node)
+        if node is None or node.incarnation != run.incarnation:
+            yield f"the run {key} is {run.status} on an incarnation of {run.node} that is not registered"
+        elif node.status is NodeStatus.FAILED:
+            yield f"the run {key} is {run.status} on {run.node}, which is failed"
+        if not run.granted_ms:
+            yield f"the run {key} is {run.status} and was never granted"
+
+
+def _check_blast_radius(state: ClusterState) -> Iterator[str]:
+    """Check guarantees G5 and G7 of `docs/guarantees.md`.
+
+    A sequential task is on one node, no two runs inject the same fault into one target, and no limit is exceeded. A
+    task's limits apply only while it has faults of its own; otherwise it merely waits.
+    """
+    runs = runs_in_blast_radius(state)
+    affected_nodes = nodes_of(runs)
+    pods = pods_of(state, runs)
+    for key in sorted(state.tasks):
+        task = state.tasks[key]
+        task_runs = [run for run in runs if run.id.task == key]
+        has_started = any(run.status in _STARTED_STATUSES for run in task_runs)
+        if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
+            yield f"{len(affected_nodes)} nodes are under faults, the task {key} allows {task.max_nodes}"
+        max_pods = task.orchestration.limits.max_pods
+        if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(pods) > max_pods:
+            yield f"{len(pods)} pods are under faults, the task {key} allows {max_pods}"
+        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
+            yield f"the sequential task {key} is on {sorted(nodes_of(task_runs))}"
+    run_by_injection: dict[tuple[str, str, str], str] = {}
+    for run in sorted(runs, key=lambda run: run.id):
+        for target, fault in product(run.targets, sorted(fault_keys(state, run))):
+            first_run = run_by_injection.setdefault((run.node, target, fault), str(run.id))
+            if first_run != str(run.id):
+                yield f"{target} of {run.node} is under {fault} of {first_run} and {run.id}"
+
+
+def _check_tasks(state: ClusterState) -> Iterator[str]:
+    runs_by_task: dict[str, list[Run]] = {key: [] for key in state.tasks}
+    for run in state.runs.values():
+        runs_by_task.get(run.id.task, []).append(run)
+    for key in sorted(state.tasks):
+        yield from _check_task(state.tasks[key], sorted(runs_by_task[key], key=lambda run: run.id))
+
+
+def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:
+    statuses = {run.status for run in runs}
+    running_statuses = {RunStatus.PLANNED, RunStatus.GRANTED, RunStatus.ACTIVE}
+    if task.status is not TaskStatus.RUNNING and statuses & running_statuses:
+        yield f"the task {task.id} is {task.status} and has runs that are {sorted(statuses & running_statuses)}"
+    if not task.unfinished:
+        yield f"the task {task.id} is {task.status} and among the unfinished"
+    is_reverting = task.status is TaskStatus.REVERTING
+    has_final_status = task.final is not None
+    if task.status is not TaskStatus.RECOVERING and is_reverting != has_final_status:
+        yield f"the task {task.id} is {task.status} and is to end as {task.final}"
+    open_slots: set[tuple[int, str]] = set()
+    live_step_nodes: set[tuple[int, str]] = set()
+    for run in runs:
+        if run.ended:
+            continue
+        slot = (run.id.step, slot_of(task, run.id))
+        if slot in open_slots:
+            yield f"the task {task.id} has two open runs at {slot}"
+        open_slots.add(slot)
+        if run.live and (run.id.step, run.node) in live_step_nodes:
+            yield f"the task {task.id} has two live runs of the step {run.id.step} on {run.node}"
+        if run.live:
+            live_step_nodes.add((run.id.step, run.node))
+
+
+def _check_halts(state: ClusterState) -> Iterator[str]:
+    if not state.halted:
+        return
+    for key in sorted(state.tasks):
+        if state.tasks[key].status is not TaskStatus.REVERTING:
+            yield f"the cluster is halted and the task {key} is {state.tasks[key].status}"
+
+
+def _check_sizes(state: ClusterState) -> Iterator[str]:
+    bounds = (
+        ("nodes", len(state.nodes), limits.MAX_NODES),
+        ("unfinished tasks", len(state.tasks), limits.MAX_UNFINISHED_TASKS),
+        ("finished tasks", len(state.finished), limits.MAX_FINISHED_TASKS),
+        ("forgotten tasks", len(state.forgotten), limits.MAX_RETIRED_TASK_IDS),
+        ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
+        ("lifted halts", len(state.lifted), limits.MAX_LIFTED_HALTS),
+        ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
+        ("join tokens", len(state.access.joins), 2 * limits.MAX_JOIN_TOKENS),
+        ("trusted CAs", len(state.access.authorities), 2),
+        ("revoked data directories", len(state.access.revoked), limits.MAX_REVOKED_DIRECTORIES),
+    )
+    yield from (f"{size} {label}, at most {max_size}" for label, size, max_size in bounds if size > max_size)
+    yield from (
+        f"the finished task {key} takes {len(data)} bytes"
+        for key, data in state.finished.items()
+        if len(data) > limits.MAX_FINISHED_TASK_BYTES
+    )

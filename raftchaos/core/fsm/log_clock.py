@@ -1,0 +1,44 @@
+"""Log time: a wall clock that does not jump while tasks run. The leader stamps entries and plans by it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.clock import Clock
+from raftchaos.core.fsm.machine import ReplicatedState
+
+MAX_DRIFT_SECONDS: Final = 1.0
+"""A wall clock that deviates from the expected time by more than this is assumed to have been set."""
+
+
+class LogClock:
+    """A clock whose wall time follows CLOCK_BOOTTIME if the system clock is set during a task.
+
+    Deadlines, delays and offer timeouts are compared with timestamps in the log. If the wall clock jumped hours ahead
+    for a few seconds, every task would miss its deadline. Every peer therefore tracks the leader's time, and continues
+    from it if it becomes the leader, or from the newest timestamp in the log if that is later. Once no task is left,
+    the system's wall clock is used again.
+    """
+
+    def __init__(self, clock: Clock, machine: ReplicatedState) -> None:
+        self._machine = machine
+        self._system_wall = clock.wall
+        self.boot = clock.boot
+        self._boot_offset: float | None = None
+        """Log time minus this machine's boot clock, in seconds."""
+
+    def wall(self) -> float:
+        """Return log time in seconds since the Unix epoch."""
+        now = self._system_wall()
+        boot = self.boot()
+        if self._machine.state.tasks:
+            if self._boot_offset is not None and abs(now - boot - self._boot_offset) > MAX_DRIFT_SECONDS:
+                now = boot + self._boot_offset
+            # Without the extra half millisecond, rounding could produce an earlier timestamp.
+            now = max(now, (self._machine.wall_ms + 0.5) / 1000)
+        self._boot_offset = now - boot
+        return now
+
+    def sync_to_leader(self, wall_ms: int) -> None:
+        """Adopt the leader's log time."""
+        self._boot_offset = wall_ms / 1000 - self.boot()

@@ -1,0 +1,200 @@
+"""The replicated state machine: decodes committed entries, deduplicates and applies them, and publishes the state."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import deque
+from typing import Any
+
+from raftchaos import limits
+from raftchaos.core.apply.dispatch import ApplyOutcome, apply
+from raftchaos.core.apply.transaction import EntryContext
+from raftchaos.core.fsm import results, snapshot
+from raftchaos.core.fsm.audit import AuditSink, build_audit_line
+from raftchaos.core.fsm.callers import Caller
+from raftchaos.core.fsm.commands import Command, Halt, RemoveNode, SubmitTask, UnknownCommandError, decode_with_caller
+from raftchaos.core.fsm.dedup import ResultCache
+from raftchaos.core.fsm.events import EventLog
+from raftchaos.core.fsm.results import CommandResult
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.components import CommittedEntry
+from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.hints import HINT_KEYS
+
+MAX_DEFECTS = 100
+MIN_CHECKPOINT_INTERVAL = 16
+"""The number of entries between two checkpoints of a small state."""
+
+
+class ReplicatedState:
+    """The implementation of `raftchaos.core.ports.components.StateMachine`.
+
+    All methods are called from one thread. `state` is immutable, so any thread may keep a reference to it.
+    """
+
+    def __init__(self) -> None:
+        self.state = ClusterState()
+        """The state after `applied_index`."""
+        self.previous_state = self.state
+        """The state before the last command, which still contains any task that the command ended."""
+        self.applied_index = 0
+        """The index of the last entry that was applied, or that the restored snapshot includes."""
+        self.events = EventLog()
+        self.last_audited_index = 0
+        """The index of the newest command that belongs in the audit trail."""
+        self.audit_sink: AuditSink | None = None
+        """The receiver of audit records."""
+        self.incompatibility = ""
+        """The reason why this peer cannot continue, or an empty string.
+
+        It is set when the log contains a command from a newer release. Applying later entries would make this replica
+        diverge, so nothing more is applied, and the peer exits with this message.
+        """
+        self.defects: deque[str] = deque(maxlen=MAX_DEFECTS)
+        """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
+        self.checkpoint: tuple[int, str] = (0, "")
+        """A recent log index and the hash of the state at that index, which peers compare to detect divergence.
+
+        The index is 0 until the first checkpoint. The interval grows with the state, so the cost per entry stays low.
+        """
+        self.wall_ms = 0
+        """The timestamp of the newest entry. It never decreases while a task is unfinished."""
+        self._requests = ResultCache()
+        self._cached_hash: tuple[int, str] | None = None
+
+    def apply(self, entry: CommittedEntry) -> CommandResult:
+        """Apply a committed entry and return its result. A repeated request gets its cached result."""
+        if self.incompatibility:
+            return results.refuse(results.INTERNAL, self.incompatibility)
+        cached_result = self._requests.find(entry.request_id) if entry.request_id else None
+        if entry.index <= self.applied_index:
+            # The restored snapshot already includes this entry.
+            unknown_outcome = results.refuse(results.OUTCOME_UNKNOWN, f"the entry {entry.index} was applied before")
+            return unknown_outcome if cached_result is None else {**cached_result, "repeated": True}
+        self._update_checkpoint(entry.index - 1)
+        if self.state.tasks:  # A new leader's clock may be slightly behind its predecessor's.
+            entry = entry._replace(wall_ms=max(entry.wall_ms, self.wall_ms))
+        self.wall_ms = entry.wall_ms
+        try:
+            command, caller = decode_with_caller(entry.command)
+        except UnknownCommandError as error:
+            self.incompatibility = f"entry {entry.index} of the log is unknown to this release: {error}; {error.hint}"
+            return results.refuse(results.INTERNAL, self.incompatibility)
+        except UsageError as error:
+            self.applied_index = entry.index
+            return results.refuse(results.USAGE, str(error))
+        if cached_result is not None and not _handler_deduplicates(command, cached_result):
+            self.applied_index = entry.index
+            return _repeated_result(command, cached_result)
+        return self._execute(entry, command, caller)
+
+    def snapshot(self) -> bytes:
+        """Return the whole state in its canonical encoding.
+
+        Raises:
+            HostEnvironmentError: If the log contains a command from a newer release, which the snapshot would omit.
+        """
+        if self.incompatibility:
+            raise HostEnvironmentError(self.incompatibility)
+        return self._pack_snapshot()
+
+    def _pack_snapshot(self) -> bytes:
+        return snapshot.pack(
+            snapshot.Snapshot(self.applied_index, self.state, self._requests, self.last_audited_index, self.wall_ms)
+        )
+
+    def restore(self, data: bytes) -> None:
+        """Replace the state with a snapshot. Nothing changes if the snapshot is rejected.
+
+        Raises:
+            ValueError: If the snapshot is invalid.
+            UnsupportedFormat: If it has another format version.
+        """
+        restored = snapshot.unpack(data)
+        self.state = restored.state
+        self.applied_index = restored.applied_index
+        self._requests = restored.requests
+        self.last_audited_index = restored.last_audited_index
+        self.wall_ms = restored.wall_ms
+        self._cached_hash = None
+        self.events.reset(restored.applied_index)
+
+    def state_hash(self) -> str:
+        """Return a hash of the whole state at `applied_index`, for comparison with peers of the same release."""
+        if self._cached_hash is None or self._cached_hash[0] != self.applied_index:
+            self._cached_hash = (self.applied_index, hashlib.sha256(self._pack_snapshot()).hexdigest())
+        return self._cached_hash[1]
+
+    def _update_checkpoint(self, index: int) -> None:
+        """Take a checkpoint if one is due. The state must be unchanged from `applied_index` through `index`."""
+        if index < self.checkpoint[0] + MIN_CHECKPOINT_INTERVAL:
+            return
+        state = self.state
+        record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished)
+        # The interval is a power of two, so that even peers with different states share some checkpoints.
+        interval = max(MIN_CHECKPOINT_INTERVAL, 1 << record_count.bit_length())
+        checkpoint_index = index - index % interval
+        if checkpoint_index >= max(self.applied_index, self.checkpoint[0] + 1):
+            data = snapshot.pack(snapshot.Snapshot(checkpoint_index, state, ResultCache()))
+            self.checkpoint = checkpoint_index, hashlib.sha256(data).hexdigest()
+
+    def _execute(self, entry: CommittedEntry, command: Command, caller: Caller | None) -> CommandResult:
+        context = EntryContext(entry.index, entry.wall_ms, entry.term, caller)
+        try:
+            applied = apply(self.state, command, context)
+        except Exception as error:
+            # This is a bug, and every replica hits it, so all keep their state and return the same result. Raising
+            # would crash them one by one, and again after each restart.
+            if isinstance(error, MemoryError | RecursionError):
+                raise  # These errors are local to this machine, so continuing would make it diverge.
+            message = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
+            self.defects.append(message)
+            applied = ApplyOutcome(
+                self.state,
+                results.refuse(results.INTERNAL, f"{command.kind} failed because of a bug in raftchaos"),
+                (),
+            )
+        if caller is not None and not _is_duplicate_halt(command, applied.result):
+            if self.audit_sink is not None:
+                self.audit_sink(self.last_audited_index, build_audit_line(entry, command, caller, applied.result))
+            self.last_audited_index = entry.index
+        return self._commit(entry, command, applied)
+
+    def _commit(self, entry: CommittedEntry, command: Command, applied: ApplyOutcome) -> CommandResult:
+        self.previous_state = self.state
+        self.state = applied.state
+        self.applied_index = entry.index
+        result: dict[str, Any] = applied.result
+        if isinstance(command, RemoveNode) and result["ok"]:
+            self._requests.forget_node(command.name)
+        if not self._requests.contains(entry.request_id):
+            self._requests.remember(entry.request_id, result)
+        self.defects.extend(self.events.add(applied.events))
+        return result
+
+
+def _handler_deduplicates(command: Command, cached_result: CommandResult) -> bool:
+    """Return whether the handler deals with a repeat itself, as it does for an accepted submission.
+
+    The handler compares the experiment with that of the existing task.
+    """
+    return isinstance(command, SubmitTask) and bool(cached_result["ok"])
+
+
+def _is_duplicate_halt(command: Command, result: CommandResult) -> bool:
+    """Return whether the log already had this halt. Every peer that obeys a halt proposes it."""
+    return isinstance(command, Halt) and bool(result.get("existing") or result.get("lifted"))
+
+
+def _repeated_result(command: Command, cached_result: CommandResult) -> CommandResult:
+    """Return the result for a repeated request.
+
+    For a refused submission it explains that the ID is used up, because the original reason may no longer apply.
+    """
+    if not isinstance(command, SubmitTask):
+        return {**cached_result, "repeated": True}
+    message = results.clip(
+        f"the task id {command.id} was refused before: {cached_result['error']}", limits.MAX_RESULT_TEXT_LENGTH
+    )
+    refusal = {key: value for key, value in cached_result.items() if key not in HINT_KEYS}
+    return {**refusal, "repeated": True, "error": message, "hint": "a refused id stays refused: submit with another id"}

@@ -1,0 +1,216 @@
+"""The snapshot format: encodes the replicated state as bytes, and validates it when decoding.
+
+The encoding is canonical. Equal states give equal bytes on every peer, so their hashes show whether replicas agree.
+Collections are sorted by key unless their order has a meaning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Any, Final, NamedTuple
+
+from msgspec import Meta, Struct
+
+from raftchaos import limits
+from raftchaos.core.fsm import task_summary
+from raftchaos.core.fsm.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.core.fsm.dedup import CachedResult, ResultCache
+from raftchaos.core.fsm.invariants import check_integrity
+from raftchaos.core.fsm.notices import Notice
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.errors import UnsupportedFormat
+from raftchaos.model.nodes import Node
+from raftchaos.model.runs import Run
+from raftchaos.model.schedules import Freeze, Schedule
+from raftchaos.model.tasks import Task
+from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
+from raftchaos.records.record import Count, Record
+from raftchaos.records.record import pack as pack_record
+from raftchaos.records.record import unpack as unpack_record
+
+MAGIC: Final = "raftchaos-state"
+VERSION: Final = 2
+"""The format version of snapshots; see `raftchaos.records.formats` for when to raise it."""
+
+_Counts = dict[str, Count]
+_CachedResults = Annotated[tuple[CachedResult, ...], Meta(max_length=limits.MAX_DEDUP_REQUESTS)]
+
+
+class Snapshot(NamedTuple):
+    """A state, together with its log index and the cached results of recent requests."""
+
+    applied_index: int
+    state: ClusterState
+    requests: ResultCache
+    last_audited_index: int = 0
+    """The log index of the newest audit record."""
+    wall_ms: int = 0
+    """The timestamp of the newest entry."""
+
+
+class _Header(Struct, frozen=True, array_like=True):
+    """The first fields of a snapshot, which are the same in all releases."""
+
+    magic: str
+    version: int
+
+
+class _StoredAccess(Record, frozen=True):
+    tokens: tuple[ApiToken, ...]
+    joins: tuple[JoinToken, ...]
+    authorities: tuple[TrustedAuthority, ...]
+    signer: str
+    identities: tuple[NodeIdentity, ...]
+    revoked: _Counts
+
+
+class _StoredSnapshot(Record, frozen=True, array_like=True):
+    """The stored layout of a snapshot. Dicts are stored as their values, which contain their own keys."""
+
+    magic: str
+    version: int
+    applied: Count
+    term: Count
+    leader: str
+    leader_ms: Count
+    nodes: tuple[Node, ...]
+    tasks: tuple[Task, ...]
+    runs: tuple[Run, ...]
+    unreverted: tuple[Run, ...]
+    finished: tuple[bytes, ...]
+    forgotten: bytes
+    halts: tuple[HaltRecord, ...]
+    lifted: tuple[str, ...]
+    completed: _Counts
+    older: _CachedResults
+    younger: _CachedResults
+    access: _StoredAccess
+    notices: tuple[Notice, ...]
+    notices_dropped: Count
+    audited: Count
+    wall_ms: Count = 0
+    schedules: tuple[Schedule, ...] = ()
+    freezes: tuple[Freeze, ...] = ()
+
+
+def pack(snapshot: Snapshot) -> bytes:
+    """Return the canonical encoding of a snapshot."""
+    state = snapshot.state
+    access = snapshot.state.access
+    older, younger = snapshot.requests.generations()
+    return pack_record(
+        _StoredSnapshot(
+            magic=MAGIC,
+            version=VERSION,
+            applied=snapshot.applied_index,
+            term=state.term,
+            leader=state.leader,
+            leader_ms=state.leader_ms,
+            nodes=_values_by_key(state.nodes),
+            tasks=_values_by_key(state.tasks),
+            runs=_values_by_key(state.runs),
+            unreverted=_values_by_key(state.unreverted),
+            finished=tuple(state.finished.values()),
+            forgotten=b"".join(state.forgotten),
+            halts=_values_by_key(state.halts),
+            lifted=tuple(state.lifted),
+            completed=state.completed,
+            older=tuple(older),
+            younger=tuple(younger),
+            access=_StoredAccess(
+                _values_by_key(access.tokens),
+                _values_by_key(access.joins),
+                tuple(access.authorities.values()),
+                access.signer,
+                _values_by_key(access.identities),
+                access.revoked,
+            ),
+            notices=tuple(state.notices.values()),
+            notices_dropped=state.notices_dropped,
+            audited=snapshot.last_audited_index,
+            wall_ms=snapshot.wall_ms,
+            schedules=_values_by_key(state.schedules),
+            freezes=_values_by_key(state.freezes),
+        )
+    )
+
+
+def unpack(data: bytes) -> Snapshot:
+    """Decode and validate a snapshot.
+
+    Raises:
+        ValueError: If the bytes are damaged or inconsistent, or are not a snapshot.
+        UnsupportedFormat: If the snapshot has another format version.
+    """
+    try:
+        header = unpack_record(data, _Header)
+    except ValueError as error:
+        raise ValueError(f"not a snapshot of raftchaos: {error}") from None
+    if header.magic != MAGIC:
+        raise ValueError("not a snapshot of raftchaos")
+    if header.version != VERSION:
+        raise UnsupportedFormat(
+            f"found a snapshot of version {header.version}, this release knows version {VERSION}",
+            hint=UPGRADE_HINT if header.version > VERSION else EARLIER_BUILD_HINT,
+        )
+    try:
+        snapshot = _from_stored(unpack_record(data, _StoredSnapshot))
+    except ValueError as error:
+        raise ValueError(f"the snapshot is damaged: {error}") from None
+    violations = check_integrity(snapshot.state)
+    if violations:
+        raise ValueError(f"the snapshot contradicts itself: {violations[0]}")
+    return snapshot
+
+
+def _from_stored(stored: _StoredSnapshot) -> Snapshot:
+    hash_bytes = task_summary.HASH_BYTES
+    if len(stored.forgotten) % hash_bytes:
+        raise ValueError("the hashes of forgotten tasks are cut off")
+    hashes = (stored.forgotten[offset : offset + hash_bytes] for offset in range(0, len(stored.forgotten), hash_bytes))
+    finished = {task_summary.decode_summary(data).id: data for data in stored.finished}
+    if len(finished) != len(stored.finished):
+        raise ValueError("found a finished task twice")
+    for _, result in stored.older + stored.younger:
+        unpack_record(result, dict)
+    state = ClusterState(
+        nodes=_index_by("name", stored.nodes),
+        tasks=_index_by("id", stored.tasks),
+        runs=_index_by("id", stored.runs),
+        unreverted=_index_by("id", stored.unreverted),
+        finished=finished,
+        forgotten=dict.fromkeys(hashes),
+        halts=_index_by("id", stored.halts),
+        lifted=dict.fromkeys(stored.lifted),
+        term=stored.term,
+        leader=stored.leader,
+        leader_ms=stored.leader_ms,
+        completed=stored.completed,
+        access=Access(
+            tokens=_index_by("id", stored.access.tokens),
+            joins=_index_by("id", stored.access.joins),
+            authorities=_index_by("fingerprint", stored.access.authorities),
+            signer=stored.access.signer,
+            identities=_index_by("name", stored.access.identities),
+            revoked=stored.access.revoked,
+        ),
+        notices=_index_by("id", stored.notices),
+        notices_dropped=stored.notices_dropped,
+        schedules=_index_by("name", stored.schedules),
+        freezes=_index_by("id", stored.freezes),
+    )
+    requests = ResultCache(stored.older, stored.younger)
+    return Snapshot(stored.applied, state, requests, stored.audited, stored.wall_ms)
+
+
+def _values_by_key(table: Mapping[Any, Any]) -> tuple[Any, ...]:
+    return tuple(table[key] for key in sorted(table))
+
+
+def _index_by(field_name: str, records: Iterable[Any]) -> dict[Any, Any]:
+    """Index records by one of their fields, and raise `ValueError` for a duplicate."""
+    index: dict[Any, Any] = {}
+    for record in records:
+        if index.setdefault(getattr(record, field_name), record) is not record:
+            raise ValueError(f"found the {field_name} {getattr(record, field_name)!r} twice")
+    return index

@@ -1,0 +1,72 @@
+"""The replicated state: frozen records in plain dicts that are copied on write.
+
+A published state is never modified, and publishing a new one sets a single reference. Readers therefore need no lock,
+and may keep a state for as long as they like.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+
+from raftchaos.core.fsm.access import Access
+from raftchaos.core.fsm.notices import Notice
+from raftchaos.model.nodes import Node
+from raftchaos.model.runs import Run, RunId
+from raftchaos.model.schedules import Freeze, Schedule
+from raftchaos.model.tasks import Task
+from raftchaos.records.record import Count, Record
+
+
+class HaltRecord(Record, frozen=True):
+    """A halt that is in effect."""
+
+    id: str
+    reason: str
+    origin: str
+    wall_ms: Count
+
+
+class ClusterState(Struct, frozen=True):
+    """Everything that the peers agree on."""
+
+    nodes: dict[str, Node] = field(default_factory=dict)
+    tasks: dict[str, Task] = field(default_factory=dict)
+    """The unfinished tasks."""
+    runs: dict[RunId, Run] = field(default_factory=dict)
+    """The runs of unfinished tasks."""
+    finished: dict[str, bytes] = field(default_factory=dict)
+    """The finished tasks, oldest first, each encoded by `raftchaos.core.fsm.task_summary.summarize`."""
+    forgotten: dict[bytes, None] = field(default_factory=dict)
+    """The hashed IDs of tasks that have left the history, oldest first."""
+    unreverted: dict[RunId, Run] = field(default_factory=dict)
+    """The runs whose faults could not be reverted, including those of finished tasks.
+
+    Such a run counts toward the blast radius until its node reports it as reverted, restarts or is removed.
+    """
+    halts: dict[str, HaltRecord] = field(default_factory=dict)
+    lifted: dict[str, None] = field(default_factory=dict)
+    """The IDs of the most recently lifted halts, oldest first."""
+    term: int = 0
+    """The term of the newest leader that has announced itself."""
+    leader: str = ""
+    leader_ms: int = 0
+    """The time at which that leader announced itself."""
+    schedules: dict[str, Schedule] = field(default_factory=dict)
+    freezes: dict[str, Freeze] = field(default_factory=dict)
+    completed: dict[str, int] = field(default_factory=dict)
+    """The number of finished tasks by "<verdict or status>/<mode>", for metrics."""
+    access: Access = field(default_factory=Access)
+    """The tokens, trusted CAs and revocations."""
+    notices: dict[str, Notice] = field(default_factory=dict)
+    """The outbox: a bounded number of undelivered notices by ID, oldest first."""
+    notices_dropped: int = 0
+    """The number of notices that were dropped undelivered because the outbox was full."""
+
+    @property
+    def halted(self) -> bool:
+        """Whether a halt is in effect, so that nothing may start."""
+        return bool(self.halts)
+
+    def runs_of(self, task: str) -> list[Run]:
+        """Return the runs of a task, sorted by ID."""
+        return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]

@@ -1,0 +1,470 @@
+"""Task records: what each node observed during a task, and how the records are merged into a report.
+
+A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
+on all nodes, and records can be added up span by span.
+
+A record also totals the *operations* (commands and queries) that passed the node's proxies before, during and after
+the faults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import Final, NamedTuple, Self
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.evaluation.traffic import TrafficProbe
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.operations import Operation, sort_by_requests
+from raftchaos.core.stats.operations import merge_operations as together
+from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, decode_totals
+from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.report import (
+    ProbeState,
+    ReportedFailure,
+    ReportedProbe,
+    ReportedTraffic,
+    TaskPeriod,
+    TrafficPeriod,
+    TrafficPhase,
+)
+from raftchaos.model.for_people import redact_experiment, redact_findings
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.probes import traffic
+from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.runs import Run
+from raftchaos.model.tasks import Task
+from raftchaos.records.record import Count, Record
+
+_TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
+
+
+class RecordedOperation(Record, frozen=True, array_like=True):
+    """The totals of an `Operation` in one period of a task."""
+
+    phase: TaskPeriod
+    proxy: str
+    name: str
+    requests: Count
+    failed: Count
+    latencies: tuple[Count, ...]
+    """The packed histogram."""
+
+
+class TaskOperations:
+    """Running totals of the operations of one task on one node.
+
+    Operations are added up as they arrive, because hours of histograms for each name would not fit in memory.
+    """
+
+    def __init__(self, before: Iterable[Sequence[Operation]]) -> None:
+        """Start with the operations of each second before the task."""
+        self._totals: dict[TaskPeriod, list[Operation]] = {"before": together(*before), "faults": [], "after": []}
+
+    def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
+        """Add the operations of the second that began at `at_ms`. Gaps between faults count as time under faults."""
+        by_period = self._totals
+        started_runs = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
+        if any(not run.ended_ms or run.ended_ms > at_ms for run in started_runs):
+            by_period["faults"] = together(by_period["faults"], by_period["after"], operations)
+            by_period["after"] = []
+        else:
+            period: TaskPeriod = "after" if started_runs or by_period["faults"] else "before"
+            by_period[period] = together(by_period[period], operations)
+
+    def to_records(self) -> tuple[RecordedOperation, ...]:
+        """Return the totals in the form that a task record stores."""
+        return tuple(
+            RecordedOperation(
+                period,
+                operation.proxy,
+                operation.name,
+                operation.requests,
+                operation.failed,
+                tuple(operation.latencies.pack()),
+            )
+            for period, operations in self._totals.items()
+            for operation in operations
+        )
+
+
+def merge_operations(recorded: Iterable[RecordedOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
+    """Merge the operations of all nodes, busiest first, for each period that had any."""
+    by_period: dict[TaskPeriod, list[Operation]] = {period: [] for period in _TASK_PERIODS}
+    for stored in recorded:
+        latencies = LogHistogram()
+        latencies.merge_packed(stored.latencies)
+        by_period[stored.phase].append(Operation(stored.proxy, stored.name, stored.requests, stored.failed, latencies))
+    return {
+        period: tuple(operation.view() for operation in sort_by_requests(together(sort_by_requests(operations))))
+        for period, operations in by_period.items()
+        if operations
+    }
+
+
+BASELINE_SECONDS: Final = 60
+"""How much of the time before the first fault is recorded."""
+MAX_RECORDED_SECONDS: Final = 6 * 3600
+"""How much traffic is recorded. A longer task keeps the most recent part."""
+MAX_LIVE_SECONDS: Final = 900
+"""How much of a running task is summarized. It is shorter because live views refresh every few seconds."""
+_TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
+"""The average time from the start of a second of traffic until its sample."""
+_RECENT_SPANS: Final = 5
+"""The number of spans, usually of one second, that a live report calls "now"."""
+_MAX_SPANS: Final = 600
+"""As many spans as a chart can show."""
+_MAX_FAILURES: Final = 20
+"""How many failures of each probe a node keeps."""
+
+_Counts = tuple[tuple[Count, Count], ...]
+"""The number of requests and the number of bad ones, for each objective."""
+
+
+class TrafficSecond(NamedTuple):
+    """A second of the traffic that a node's proxies relayed, or that a load sent."""
+
+    at_ms: int
+    """The start of the second, in log time."""
+    requests: int
+    failed: int
+    latencies: bytes
+    """The packed histogram, encoded as msgpack so that hours of them fit in memory."""
+    hung: bool = False
+    """Whether requests were waiting and none was answered."""
+
+    @classmethod
+    def from_bucket(cls, at_ms: int, bucket: bytes, endpoint: str = ALL_ENDPOINTS) -> Self:
+        """Total an encoded traffic bucket.
+
+        Raises:
+            UsageError: If the bucket is invalid.
+        """
+        sums = decode_totals(bucket, endpoint)
+        return cls(at_ms, sums.requests, sums.errors, msgspec.msgpack.encode(sums.latencies.pack()), sums.is_hung)
+
+
+class SpanGrid(Record, frozen=True, array_like=True):
+    """A sequence of consecutive spans of equal length."""
+
+    start_ms: Count
+    step_ms: Count
+    count: Count
+
+    @classmethod
+    def for_task(cls, task: Task, ended_ms: int, max_seconds: int = MAX_RECORDED_SECONDS) -> Self:
+        """Return the spans of a task, covering at most its last `max_seconds`.
+
+        A load starts with the task, so a task with a load has no earlier traffic to cover.
+        """
+        accepted_ms = task.approved_ms or task.submitted_ms
+        first_ms = (
+            accepted_ms if task.orchestration.load else (task.started_ms or accepted_ms) - 1000 * BASELINE_SECONDS
+        )
+        start_second = max(first_ms // 1000, ended_ms // 1000 - max_seconds)
+        seconds = max(ended_ms // 1000 + 1 - start_second, 1)
+        step_seconds = -(-seconds // _MAX_SPANS)
+        return cls(start_second * 1000, step_seconds * 1000, -(-seconds // step_seconds))
+
+    def index_of(self, at_ms: int) -> int | None:
+        """Return the index of the span that contains this time, or None if there is none."""
+        index = (at_ms - self.start_ms) // self.step_ms
+        return index if 0 <= index < self.count else None
+
+
+class RecordedTraffic(Record, frozen=True, array_like=True):
+    """The traffic in one span."""
+
+    place: Count
+    """The index of the span."""
+    requests: Count
+    failed: Count
+    latencies: tuple[Count, ...]
+    """The packed histogram."""
+    hung: bool = False
+    """Whether, during some second of the span, requests were waiting and none was answered."""
+
+
+class RecordedSamples(Record, frozen=True, array_like=True):
+    """The totals of a probe's samples in one span."""
+
+    place: Count
+    """The index of the span."""
+    counts: _Counts
+    unknown: Count
+    """The number of samples with an unknown result."""
+
+
+class RecordedProbe(Record, frozen=True, array_like=True):
+    """The results of one probe on one node."""
+
+    spans: tuple[RecordedSamples, ...]
+    failures: tuple[tuple[Count, ProbeFailure], ...]
+    """The first failures with their times, without immediate repetitions."""
+    detected_ms: Count | None
+    """See `ReportedProbe`."""
+
+
+class TaskWithRuns(Record, frozen=True):
+    """The last replicated state of a task and its runs, which is the same on all nodes."""
+
+    task: Task
+    runs: tuple[Run, ...]
+
+
+class TaskRecord(Record, frozen=True):
+    """A single node's record of a task."""
+
+    node: str
+    version: str
+    traffic: tuple[RecordedTraffic, ...]
+    probes: tuple[RecordedProbe, ...]
+    """The results of the probes, in the order of the steady state."""
+    asked: TaskWithRuns | None
+    """The task itself, or None if the record is sent to a peer that already has it."""
+    operations: tuple[RecordedOperation, ...] = ()
+
+
+def build_record(
+    node: str,
+    version: str,
+    task_with_runs: TaskWithRuns,
+    ended_ms: int,
+    samples: Iterable[TaskSample],
+    seconds: Iterable[TrafficSecond],
+    max_seconds: int = MAX_RECORDED_SECONDS,
+) -> TaskRecord:
+    """Summarize a node's observations of a task. Secrets are redacted, because every viewer may read the record."""
+    task = task_with_runs.task
+    searched = replace(task.searched, findings=redact_findings(task.searched.findings))
+    task = replace(task, orchestration=redact_experiment(task.orchestration), searched=searched)
+    redacted = replace(task_with_runs, task=task)
+    spans = SpanGrid.for_task(task, ended_ms, max_seconds)
+    task_samples = [sample for sample in samples if sample.task == task.id]
+    first_fault_ms = min((run.active_ms for run in redacted.runs if run.active_ms), default=ended_ms)
+    recorded_probes = []
+    for index, probe in enumerate(task.orchestration.steady_state):
+        probe_samples = [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
+        recorded_probes.append(_record_probe(spans, probe, probe_samples, first_fault_ms))
+    return TaskRecord(node, version, _record_traffic(spans, seconds), tuple(recorded_probes), redacted)
+
+
+def _record_traffic(spans: SpanGrid, seconds: Iterable[TrafficSecond]) -> tuple[RecordedTraffic, ...]:
+    sums: dict[int, tuple[int, int, LogHistogram, bool]] = {}
+    for second in seconds:
+        index = spans.index_of(second.at_ms)
+        if index is not None:
+            requests, failed, latencies, hung = sums.get(index, (0, 0, LogHistogram(), False))
+            latencies.merge_packed(msgspec.msgpack.decode(second.latencies))
+            sums[index] = requests + second.requests, failed + second.failed, latencies, hung or second.hung
+    return tuple(
+        RecordedTraffic(index, requests, failed, tuple(latencies.pack()), hung)
+        for index, (requests, failed, latencies, hung) in sums.items()
+    )
+
+
+def _record_probe(
+    spans: SpanGrid, probe: ResolvedProbe, samples: Sequence[ProbeSample], first_fault_ms: int
+) -> RecordedProbe:
+    totals_by_span: dict[int, tuple[_Counts, int]] = {}
+    failures: list[tuple[int, ProbeFailure]] = []
+    is_traffic_probe = probe.type == traffic.PROBE.type
+    delay_ms = _TRAFFIC_SAMPLE_DELAY_MS if is_traffic_probe else 0
+    for sample in samples:
+        index = spans.index_of(sample.at_ms - delay_ms)
+        if index is None:
+            continue
+        counts, unknown = totals_by_span.get(index, ((), 0))
+        if not is_traffic_probe and sample.counts == ((0, 0),):
+            unknown += 1
+        totals_by_span[index] = _add_counts(counts, sample.counts), unknown
+        if sample.failure is None or len(failures) >= _MAX_FAILURES:
+            continue
+        # Failures that differ only in facts that the sentence rounds away would be identical lines in a report.
+        if not failures or describe_failure(failures[-1][1]) != describe_failure(sample.failure):
+            failures.append((sample.at_ms, sample.failure))
+    failure_offsets_ms = (
+        sample.at_ms - first_fault_ms
+        for sample in samples
+        if sample.at_ms >= first_fault_ms and any(bad for _, bad in sample.counts)
+    )
+    detected_ms = None if is_traffic_probe else next(failure_offsets_ms, None)
+    recorded_spans = tuple(RecordedSamples(index, *sums) for index, sums in totals_by_span.items())
+    return RecordedProbe(recorded_spans, tuple(failures), detected_ms)
+
+
+def _add_counts(first: _Counts, second: _Counts) -> _Counts:
+    """Add two sets of counts, objective by objective."""
+    if not first or not second:
+        return first or second
+    return tuple(
+        (total + other_total, bad + other_bad)
+        for (total, bad), (other_total, other_bad) in zip(first, second, strict=True)
+    )
+
+
+# Merging the records of all nodes
+
+
+def merge_traffic(
+    spans: SpanGrid, records: Iterable[TaskRecord], faults_start_ms: int, faults_end_ms: int, *, live: bool = False
+) -> ReportedTraffic:
+    """Merge the traffic that all nodes recorded.
+
+    Args:
+        faults_start_ms: When the first fault became active, or 0 if none has.
+        faults_end_ms: When the last fault ended, or 0 if faults are still active.
+        live: Whether the task is unfinished.
+    """
+    requests: list[int | None] = [None] * spans.count
+    failed = requests.copy()
+    latencies = [LogHistogram() for _ in range(spans.count)]
+    had_waiting_requests = [False] * spans.count
+    for node_record in records:
+        for span in node_record.traffic:
+            if span.place >= spans.count:
+                continue
+            requests[span.place] = (requests[span.place] or 0) + span.requests
+            failed[span.place] = (failed[span.place] or 0) + span.failed
+            latencies[span.place].merge_packed(span.latencies)
+            had_waiting_requests[span.place] |= span.hung
+    stalled = [waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)]
+    hung = _ignore_short_hangs(stalled, spans.step_ms)
+
+    end_ms = spans.start_ms + spans.count * spans.step_ms
+    faults_begin = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.step_ms
+    recovery_begin = max(0, (faults_end_ms or end_ms) + spans.step_ms - spans.start_ms) // spans.step_ms
+    periods: dict[TrafficPeriod, tuple[int, int]] = {}
+    if faults_end_ms or live:
+        periods["before"] = (0, faults_begin)
+        periods["faults"] = (faults_begin, recovery_begin)
+        periods["after"] = (recovery_begin, spans.count)
+    if live:
+        periods["now"] = (max(0, spans.count - _RECENT_SPANS), spans.count)
+    return ReportedTraffic(
+        requests=tuple(requests),
+        failed=tuple(failed),
+        p50=tuple(_quantile(histogram, 0.5) for histogram in latencies),
+        p95=tuple(_quantile(histogram, 0.95) for histogram in latencies),
+        p99=tuple(_quantile(histogram, 0.99) for histogram in latencies),
+        phases={
+            name: _summarize_period(
+                spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(hung[begin:end])
+            )
+            for name, (begin, end) in periods.items()
+        },
+        hung=tuple(index for index, is_hung in enumerate(hung) if is_hung),
+    )
+
+
+def _ignore_short_hangs(hung: Iterable[bool], step_ms: int) -> list[bool]:
+    """Clear the flags of hangs that are too short to matter. With little traffic, any request may wait alone."""
+    flags: list[bool] = []
+    for is_hung, consecutive in groupby(hung):
+        count = len(list(consecutive))
+        flags += [is_hung and count * step_ms >= 1000 * limits.LATE_REQUEST_SECONDS] * count
+    return flags
+
+
+def _summarize_period(
+    spans: SpanGrid,
+    requests: Sequence[int | None],
+    failed: Sequence[int | None],
+    latencies: Sequence[LogHistogram],
+    hung_spans: int,
+) -> TrafficPhase:
+    merged = LogHistogram()
+    for histogram in latencies:
+        merged.merge(histogram)
+    return TrafficPhase(
+        seconds=sum(count is not None for count in requests) * spans.step_ms / 1000,
+        requests=sum(count or 0 for count in requests),
+        failed=sum(count or 0 for count in failed),
+        p50=_quantile(merged, 0.5),
+        p95=_quantile(merged, 0.95),
+        p99=_quantile(merged, 0.99),
+        hung_seconds=hung_spans * spans.step_ms / 1000,
+    )
+
+
+def _quantile(latencies: LogHistogram, q: float) -> float | None:
+    return round(latencies.quantile(q), 3) if latencies.counts else None
+
+
+def merge_probes(
+    spans: SpanGrid, task_with_runs: TaskWithRuns, records: Sequence[TaskRecord]
+) -> tuple[ReportedProbe, ...]:
+    """Merge the results that all nodes recorded for each probe."""
+    return tuple(
+        _merge_probe(
+            spans,
+            probe,
+            {node_record.node: node_record.probes[index] for node_record in records if index < len(node_record.probes)},
+        )
+        for index, probe in enumerate(task_with_runs.task.orchestration.steady_state)
+    )
+
+
+def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, RecordedProbe]) -> ReportedProbe:
+    states: list[ProbeState | None] = []
+    total = 0
+    bad = 0
+    unknown = 0
+    spans_to_hold = 0  # A result stands until the next one is due.
+    sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
+    for span in (span for recorded in by_node.values() for span in recorded.spans if span.place < spans.count):
+        counts, span_unknown = sums[span.place]
+        sums[span.place] = _add_counts(counts, span.counts), span_unknown + span.unknown
+    for counts, span_unknown in sums:
+        total += max((pair[0] for pair in counts), default=0)
+        bad += max((pair[1] for pair in counts), default=0)
+        unknown += span_unknown
+        state = _span_state(probe, counts, span_unknown, spans.step_ms / 1000)
+        if state is not None:
+            spans_to_hold = int(probe.interval_seconds * 1000) // spans.step_ms
+        elif spans_to_hold:
+            spans_to_hold = spans_to_hold - 1
+            state = states[-1]
+        states.append(state)
+    failures = [
+        ReportedFailure(at_ms, node, describe_failure(failure), failure)
+        for node, recorded in by_node.items()
+        for at_ms, failure in recorded.failures
+    ]
+    failures.sort(key=lambda entry: (entry.at_ms, entry.node))
+    detected_ms = min(
+        (recorded.detected_ms for recorded in by_node.values() if recorded.detected_ms is not None), default=None
+    )
+    return ReportedProbe(probe.name, probe.type, total, bad, unknown, detected_ms, tuple(states), tuple(failures))
+
+
+def _span_state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) -> ProbeState | None:
+    if probe.type == traffic.PROBE.type:
+        if not any(total for total, _ in counts):
+            return None
+        return ProbeState.OK if _meets_objectives(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
+    if any(bad for _, bad in counts):
+        return ProbeState.BAD
+    if unknown:
+        return ProbeState.UNKNOWN
+    return ProbeState.OK if counts else None
+
+
+def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
+    """Return whether one span, taken alone, meets every objective.
+
+    This only colors a chart. The leader evaluates all spans together.
+    """
+    expect = probe.expect
+    max_slow_share = None if expect.latency is None else 1 - expect.latency.for_share
+    max_shares = [share for share in (expect.error_share_below, max_slow_share) if share is not None]
+    if any(bad > share * total for (total, bad), share in zip(counts, max_shares, strict=False)):
+        return False
+    min_rate = expect.requests_per_second_above
+    return min_rate is None or counts[-1][0] - counts[-1][1] > min_rate * seconds

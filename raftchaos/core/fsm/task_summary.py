@@ -1,0 +1,435 @@
+"""Compact summaries of finished tasks, which every peer keeps in the replicated state.
+
+A summary takes at most `limits.TASK_ENCODED` bytes. If it is larger, details are dropped in the fixed order of
+`TRIM_STEPS`, and the summary records which ones. The number of nodes with each outcome is always kept.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from msgspec import field
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.evaluation.verdict import Conclusion
+from raftchaos.core.explore import retention
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.progress import Progress
+from raftchaos.core.fsm.results import clip
+from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
+from raftchaos.model.judged import Evaluation
+from raftchaos.model.proxy_faults import EXPLORE
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.runs import ANY_NODE, AWAY_MS_COUNTER, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.model.weak_spots import Exploration, Findings
+from raftchaos.records.record import Count, Finite, Record, pack, unpack
+
+NOT_REACHED: Final = "notReached"
+_MAX_PARAMETER_BYTES: Final = 128  # A parameter can be long, such as the body of a response.
+_SHORT_REASON_BYTES: Final = 300  # All reasons of an evaluation fit into any summary at this size.
+_SHORT_STEP_NAME_BYTES: Final = 24
+_MAX_EFFECT_COUNT: Final = 2**63 - 1
+HASH_BYTES: Final = 8
+"""The length to which the hashes of task IDs and experiments are truncated."""
+_WORST_FIRST: Final = (
+    RunStatus.REVERT_FAILED,
+    RunStatus.FAILED,
+    RunStatus.INTERRUPTED,
+    RunStatus.SKIPPED,
+    RunStatus.SUCCEEDED,
+    RunStatus.DONE,
+)
+_SUCCESS_STATUSES: Final = (str(RunStatus.SUCCEEDED), str(RunStatus.DONE))
+
+
+class FinishedStep(Record, frozen=True, omit_defaults=True):
+    """The result of a step on all nodes."""
+
+    index: Count
+    name: str
+    status: str
+    """The worst status of the step's runs; see `worst_status`."""
+    faults: tuple[str, ...]
+    """The types of the step's faults."""
+    duration_seconds: Finite
+    effects: tuple[Effect, ...] = ()
+    """The effects of each fault, summed over all nodes."""
+    parameters: tuple[dict[str, Any], ...] = ()
+    """The parameters of each fault, with long strings truncated."""
+    pods: tuple[str, ...] = ()
+    """The targeted Kubernetes pods, as NAMESPACE/NAME."""
+
+
+class FinishedNode(Record, frozen=True, omit_defaults=True):
+    """The result of a node in all steps."""
+
+    outcome: str
+    """The worst status of the node's runs; see `worst_status`."""
+    reason: str = ""
+    runs: Count = 0
+    touched: Count = 0
+    effects: Effect = field(default_factory=dict)
+
+
+class FinishedRun(Record, frozen=True, array_like=True):
+    """The result of a run."""
+
+    id: RunId
+    """The run's ID with an empty task, to save space. `FinishedTask.expand_run` restores it."""
+    node: str
+    status: RunStatus
+    reason: str
+    granted_ms: Count
+    active_ms: Count
+    ended_ms: Count
+    effects: tuple[Effect, ...]
+
+
+class FinishedTask(Record, frozen=True, omit_defaults=True):
+    """A finished task, with as many details as fit."""
+
+    id: str
+    name: str
+    mode: CoordinationMode
+    status: TaskStatus
+    verdict: Verdict
+    explanation: Explanation
+    fingerprint: bytes
+    """A hash of the task's experiment."""
+    submitted_ms: Count
+    started_ms: Count
+    ended_ms: Count
+    max_nodes: Count
+    target_count: Count
+    steps: tuple[FinishedStep, ...]
+    nodes: dict[str, FinishedNode]
+    outcomes: dict[str, Count]
+    """The number of nodes with each outcome."""
+    description: str = ""
+    disarmed: tuple[str, ...] = ()
+    """The safeguards that the experiment disabled."""
+    services: tuple[str, ...] = ()
+    """The services that the task's faults affected."""
+    runs: tuple[FinishedRun, ...] = ()
+    recovering_ms: Count = 0
+    """The time at which the last fault was reverted, or 0 if recovery was not observed."""
+    judged: Evaluation = Evaluation()
+    approved_by: str = ""
+    shed: tuple[str, ...] = ()
+    """The names of the details that were dropped to save space."""
+    exploration: Exploration | None = None
+    """The settings of the exploration, if the task was one."""
+    findings: Findings = Findings()
+
+    @property
+    def reason(self) -> str:
+        """The explanation in one line, as the API and notices give it."""
+        return describe_explanation(self.explanation)
+
+    @property
+    def nodes_omitted(self) -> int:
+        """The number of nodes that `nodes` leaves out to save space."""
+        return self.target_count - len(self.nodes)
+
+    def expand_run(self, run: FinishedRun) -> Run:
+        """Convert a summarized run into a `Run`. Fields that only unfinished tasks need keep their defaults."""
+        return Run(
+            run.id._replace(task=self.id),
+            run.status,
+            run.node,
+            granted_ms=run.granted_ms,
+            active_ms=run.active_ms,
+            ended_ms=run.ended_ms,
+            reason=run.reason,
+            effects=run.effects,
+        )
+
+
+class _TrimStep(NamedTuple):
+    """A kind of detail that a summary can drop, and the function that drops it."""
+
+    name: str
+    trim: Callable[[FinishedTask], FinishedTask]
+    exploration_only: bool = False
+    """Whether only explorations have this detail."""
+
+
+def summarize(progress: Progress, conclusion: Conclusion, evaluation: Evaluation, ended_ms: int) -> bytes:
+    """Return the encoded summary of a finished task. The bytes are identical on every peer."""
+    return _encode_within_limit(full_summary(progress, conclusion, evaluation, ended_ms))
+
+
+def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluation, ended_ms: int) -> FinishedTask:
+    """Return the summary of a finished task with all details, regardless of its size."""
+    task = progress.task
+    orchestration = progress.task.orchestration
+    nodes = _summarize_nodes(progress)
+    return FinishedTask(
+        id=task.id,
+        name=orchestration.name,
+        mode=orchestration.mode,
+        status=conclusion.status,
+        verdict=conclusion.verdict,
+        explanation=conclusion.explanation,
+        fingerprint=fingerprint(orchestration),
+        submitted_ms=task.submitted_ms,
+        started_ms=task.started_ms,
+        ended_ms=ended_ms,
+        max_nodes=task.max_nodes,
+        target_count=len(task.targets),
+        steps=tuple(_summarize_step(progress, index) for index in range(len(orchestration.steps))),
+        nodes=nodes,
+        outcomes=Counter(node.outcome for node in nodes.values()),
+        description=clip(orchestration.description, limits.MAX_REASON_LENGTH),
+        disarmed=tuple(orchestration.disarmed_safety_nets),
+        services=task.services,
+        runs=tuple(map(_summarize_run, progress.runs)),
+        recovering_ms=task.recovering_ms,
+        judged=evaluation,
+        approved_by=task.approved_by,
+        exploration=orchestration.explore,
+        findings=replace(task.searched.findings, memory=b"", turn=None),
+    )
+
+
+def decode_summary(data: bytes) -> FinishedTask:
+    """Decode a summary.
+
+    Raises:
+        ValueError: If the bytes are invalid.
+    """
+    try:
+        return unpack(data, FinishedTask)
+    except ValueError as error:
+        raise ValueError(f"not a valid finished task: {error}") from None
+
+
+def hash_task_id(task_id: str) -> bytes:
+    """Return the hash by which a task's ID is remembered after the task has left the history."""
+    return hashlib.sha256(task_id.encode()).digest()[:HASH_BYTES]
+
+
+def fingerprint(orchestration: ResolvedOrchestration) -> bytes:
+    """Return the hash by which a finished task recognizes its experiment."""
+    return bytes.fromhex(orchestration.digest)[:HASH_BYTES]
+
+
+def _summarize_step(progress: Progress, index: int) -> FinishedStep:
+    step = progress.task.orchestration.steps[index]
+    runs = [run for run in progress.runs if run.id.step == index]
+    fault_indexes = range(len(step.faults))
+    return FinishedStep(
+        index=index,
+        name=step.name,
+        status=worst_status(runs),
+        faults=tuple(fault.type for fault in step.faults),
+        duration_seconds=step.duration_seconds,
+        effects=tuple(
+            _merge_effects([run.effects[fault_index] for run in runs if fault_index < len(run.effects)])
+            for fault_index in fault_indexes
+        ),
+        parameters=()
+        if step.faults[0].type == EXPLORE
+        else tuple(_truncate_parameters(fault.parameters) for fault in step.faults),
+        pods=tuple(map(str, step.pods)),
+    )
+
+
+def _truncate_parameters(parameters: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        name: clip(value, _MAX_PARAMETER_BYTES) if isinstance(value, str) else value
+        for name, value in parameters.items()
+    }
+
+
+def _summarize_nodes(progress: Progress) -> dict[str, FinishedNode]:
+    runs_by_node: dict[str, list[Run]] = {name: [] for name in progress.task.targets}
+    for run in progress.runs:
+        if run.node != ANY_NODE and run.reason != run_reasons.CONDITION_FALSE:
+            runs_by_node.setdefault(run.node, []).append(run)
+    return {name: _summarize_node(runs_by_node[name]) for name in sorted(runs_by_node)}
+
+
+def _summarize_node(runs: list[Run]) -> FinishedNode:
+    outcome = worst_status(runs)
+    reason = next((run.reason for run in runs if str(run.status) == outcome and run.reason), "")
+    effects = _merge_effects([effect for run in runs for effect in run.effects])
+    return FinishedNode(outcome, reason, len(runs), effects.get(TOUCHED_COUNTER, 0), effects)
+
+
+def worst_status(runs: list[Run]) -> str:
+    """Return the worst status among ended runs, or `notReached` if there are none.
+
+    Only the last attempt of a step on a node counts, because it supersedes the earlier ones.
+    """
+    statuses = {run.status for run in _last_attempts(runs)}
+    return str(next((status for status in _WORST_FIRST if status in statuses), NOT_REACHED))
+
+
+def _last_attempts(runs: list[Run]) -> list[Run]:
+    last_attempts: dict[tuple[int, int, str], Run] = {}
+    for run in sorted(runs, key=lambda run: run.id.attempt):
+        last_attempts[run.id.iteration, run.id.step, run.node] = run
+    return list(last_attempts.values())
+
+
+def _merge_effects(effects: list[Effect]) -> Effect:
+    total: Effect = {}
+    for effect in effects:
+        for name in sorted(effect):
+            previous = total.get(name, 0)
+            if name == AWAY_MS_COUNTER:
+                total[name] = max(previous, effect[name])
+            else:
+                total[name] = min(previous + effect[name], _MAX_EFFECT_COUNT)
+    return total
+
+
+def _summarize_run(run: Run) -> FinishedRun:
+    times = run.granted_ms, run.active_ms, run.ended_ms
+    return FinishedRun(run.id._replace(task=""), run.node, run.status, run.reason, *times, run.effects)
+
+
+def _drop_runs(task: FinishedTask) -> FinishedTask:
+    return replace(task, runs=())
+
+
+def _drop_probes(task: FinishedTask) -> FinishedTask:
+    return replace(task, judged=replace(task.judged, probes=()))
+
+
+def _drop_assertions(task: FinishedTask) -> FinishedTask:
+    return replace(task, judged=replace(task.judged, assertions=()))
+
+
+def _shorten_reasons(task: FinishedTask) -> FinishedTask:
+    explanation = abridge_explanation(task.explanation, limits.MAX_REASON_LENGTH)
+    return replace(task, explanation=explanation, judged=abridge_evaluation(task.judged, _SHORT_REASON_BYTES))
+
+
+def _drop_node_effects(task: FinishedTask) -> FinishedTask:
+    return replace(task, nodes={name: replace(node, effects={}) for name, node in task.nodes.items()})
+
+
+def _drop_parameters(task: FinishedTask) -> FinishedTask:
+    steps = tuple(replace(step, parameters=()) for step in task.steps)
+    return replace(task, steps=steps, exploration=task.exploration and retention.without_parameters(task.exploration))
+
+
+def _drop_fault_set_results(task: FinishedTask) -> FinishedTask:
+    return replace(task, findings=replace(task.findings, cells=()))
+
+
+def _drop_other_candidates(task: FinishedTask) -> FinishedTask:
+    assert task.exploration is not None
+    exploration, findings = retention.truncate_findings(task.exploration, task.findings, len(task.findings.weak_spots))
+    return replace(task, exploration=exploration, findings=findings)
+
+
+def _drop_paired_test_counts(task: FinishedTask) -> FinishedTask:
+    spots = tuple(replace(spot, arms=(), endpoints=spot.endpoints[:1]) for spot in task.findings.weak_spots)
+    return replace(task, findings=replace(task.findings, weak_spots=spots))
+
+
+def _limit_weak_spots(task: FinishedTask) -> FinishedTask:
+    """Keep as many of the first weak spots as fit into a summary without steps and nodes."""
+    assert task.exploration is not None
+    skeleton = replace(task, steps=(), nodes={}, shed=tuple(trim_step.name for trim_step in TRIM_STEPS))
+    exploration, findings = retention.truncate_findings(task.exploration, task.findings, 0)
+    for count in range(1, len(task.findings.weak_spots) + 1):
+        next_exploration, next_findings = retention.truncate_findings(task.exploration, task.findings, count)
+        if (
+            len(pack(replace(skeleton, exploration=next_exploration, findings=next_findings)))
+            > limits.MAX_FINISHED_TASK_BYTES
+        ):
+            break
+        exploration = next_exploration
+        findings = next_findings
+    return replace(task, exploration=exploration, findings=findings)
+
+
+def _drop_pods(task: FinishedTask) -> FinishedTask:
+    return replace(task, steps=tuple(replace(step, pods=()) for step in task.steps))
+
+
+def _shorten_steps(task: FinishedTask) -> FinishedTask:
+    shortened = (
+        replace(
+            step,
+            name=clip(step.name, _SHORT_STEP_NAME_BYTES),
+            effects=tuple({TOUCHED_COUNTER: effect.get(TOUCHED_COUNTER, 0)} for effect in step.effects),
+        )
+        for step in task.steps
+    )
+    return replace(task, steps=tuple(shortened))
+
+
+def _drop_node_details(task: FinishedTask) -> FinishedTask:
+    return replace(task, nodes={name: FinishedNode(node.outcome) for name, node in task.nodes.items()})
+
+
+def _limit_steps(task: FinishedTask) -> FinishedTask:
+    """Keep as many unsuccessful steps as fit into half of the free space. The nodes get the other half."""
+    budget_bytes = (limits.MAX_FINISHED_TASK_BYTES - len(pack(replace(task, steps=(), nodes={})))) // 2
+    retained = []
+    for step in task.steps:
+        if step.status in _SUCCESS_STATUSES:
+            continue
+        budget_bytes -= len(pack(step))
+        if budget_bytes < 0:
+            break
+        retained.append(step)
+    return replace(task, steps=tuple(retained))
+
+
+def _limit_nodes(task: FinishedTask) -> FinishedTask:
+    """Keep as many nodes as fit, preferring those that did not succeed."""
+    nodes = task.nodes
+    by_priority = sorted(nodes, key=lambda name: (nodes[name].outcome in {*_SUCCESS_STATUSES, NOT_REACHED}, name))
+    size_bytes = len(pack(replace(task, nodes={}))) + 8
+    retained: dict[str, FinishedNode] = {}
+    for name in by_priority:
+        size_bytes += len(pack({name: nodes[name]}))
+        if size_bytes > limits.MAX_FINISHED_TASK_BYTES:
+            break
+        retained[name] = nodes[name]
+    return replace(task, nodes={name: retained[name] for name in sorted(retained)})
+
+
+TRIM_STEPS: Final = (
+    _TrimStep("runs", _drop_runs),
+    _TrimStep("probes", _drop_probes),
+    _TrimStep("node effects", _drop_node_effects),
+    _TrimStep("parameters", _drop_parameters),
+    _TrimStep("cells", _drop_fault_set_results, exploration_only=True),
+    _TrimStep("candidates", _drop_other_candidates, exploration_only=True),
+    _TrimStep("pods", _drop_pods),
+    _TrimStep("assertions", _drop_assertions),
+    _TrimStep("step details", _shorten_steps),
+    _TrimStep("node details", _drop_node_details),
+    _TrimStep("reason details", _shorten_reasons),
+    _TrimStep("duels", _drop_paired_test_counts, exploration_only=True),
+    _TrimStep("weak spots", _limit_weak_spots, exploration_only=True),
+    _TrimStep("steps", _limit_steps),
+    _TrimStep("nodes", _limit_nodes),
+)
+"""The order in which an oversized summary drops details."""
+
+
+def _encode_within_limit(task: FinishedTask) -> bytes:
+    encoded = pack(task)
+    for trim_step in TRIM_STEPS:
+        if len(encoded) <= limits.MAX_FINISHED_TASK_BYTES:
+            break
+        if trim_step.exploration_only and task.exploration is None:
+            continue
+        task = trim_step.trim(replace(task, shed=(*task.shed, trim_step.name)))
+        encoded = pack(task)
+    return encoded

@@ -1,0 +1,46 @@
+"""The version gate for rolling upgrades: a peer proposes only commands that every node knows.
+
+A peer that meets a command from a later release has to stop (see `commands.UnknownCommandError`). A newer peer
+therefore holds back new commands until the registry shows that all nodes have been upgraded. The gate only limits
+proposals. If an old peer returns or joins afterward, that peer stops, but its state never diverges.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from raftchaos.core.fsm import commands
+from raftchaos.core.fsm.results import join_names
+from raftchaos.errors import Refused
+from raftchaos.model.nodes import Node
+
+_VERSION_PATTERN = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
+
+
+def check(command: bytes, nodes: Mapping[str, Node]) -> None:
+    """Check that every registered node knows an encoded command.
+
+    A node whose release is unknown is assumed to know only the first release's commands.
+
+    Raises:
+        Refused: If a node runs a release that is too old.
+    """
+    kind = commands.kind_of(command)
+    if kind.since == commands.FIRST_RELEASE:
+        return
+    outdated_nodes = sorted(
+        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(kind.since)
+    )
+    if outdated_nodes:
+        raise Refused(
+            f"{kind.kind} needs release {kind.since}; these nodes run an older one, or have not reported theirs yet: "
+            f"{join_names(outdated_nodes)}",
+            hint="upgrade them first (`raftchaos node list -o json` shows the version of each), "
+            "or `raftchaos node remove` one that is gone for good",
+        )
+
+
+def _parse_version(release: str) -> tuple[int, ...]:
+    match = _VERSION_PATTERN.match(release)
+    return tuple(map(int, match.groups())) if match else (0, 0, 0)

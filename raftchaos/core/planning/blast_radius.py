@@ -1,0 +1,111 @@
+"""Enforces the blast radius: decides whether one more run may start, given the faults that may be active."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.core.fsm.results import join_names
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.model.resolved import ResolvedFault
+from raftchaos.model.runs import Run
+from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.tasks import Task
+
+
+def runs_in_blast_radius(state: ClusterState) -> list[Run]:
+    """Return the runs whose faults may be active: live runs, and those that could not be reverted."""
+    return [run for run in state.runs.values() if run.live] + list(state.unreverted.values())
+
+
+def nodes_of(runs: Sequence[Run]) -> set[str]:
+    """Return the names of the nodes that these runs are on."""
+    return {run.node for run in runs}
+
+
+def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
+    """Return a key for each fault of a run, or an empty set if the run's task has ended.
+
+    Runs that share a key must not share a target. The key is the fault's type. For a fault on the node's proxies it
+    includes the matcher, because a proxy applies each fault only to the traffic that it matches.
+    """
+    task = state.tasks.get(run.id.task)
+    if task is None:
+        return frozenset()
+    run_step = task.orchestration.steps[run.id.step : run.id.step + 1]  # The slice is empty for an unknown step.
+    return frozenset(
+        fault.type if step.pod_rules else _key_with_matcher(fault) for step in run_step for fault in step.faults
+    )
+
+
+def _key_with_matcher(fault: ResolvedFault) -> str:
+    match = fault.common.match
+    return f"{fault.type} {msgspec.json.encode(match, order='sorted').decode()}" if match else fault.type
+
+
+def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
+    """Return the UIDs of the Kubernetes pods that these runs affect, ignoring runs of ended tasks."""
+    runs_with_tasks = ((run, state.tasks.get(run.id.task)) for run in runs)
+    return {
+        pod.uid
+        for run, task in runs_with_tasks
+        if task is not None
+        for pod in task.orchestration.steps[run.id.step].pods_on(run.node)
+    }
+
+
+class BlastRadius:
+    """The faults that may be active in one state, collected once so that many runs can be checked."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self.state = state
+        self._runs = runs_in_blast_radius(state)
+        running = [task for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
+        self._running_tasks = sorted(running, key=lambda task: task.id)
+        pod_limits = [task.orchestration.limits.max_pods for task in running]
+        self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
+
+    def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str:
+        """Return why a run may not start on this node yet, or an empty string if it may start.
+
+        The rules are:
+
+        - The number of nodes and pods that may have faults stays within the limits of every running task.
+        - No two runs inject a fault with the same type and matcher into the same target.
+        - A sequential task is on one node at a time.
+        - A node has at most one live run of each step.
+        """
+        affected_nodes = nodes_of(self._runs) | {node}
+        limiting_task = next(
+            (other_task for other_task in self._running_tasks if len(affected_nodes) > other_task.max_nodes), None
+        )
+        if limiting_task is not None:
+            return (
+                f"limit: {len(affected_nodes)} nodes would have faults, "
+                f"the task {limiting_task.id} allows {limiting_task.max_nodes}"
+            )
+        if self._strictest_pod_limit is not None:
+            pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
+            if len(pods) > self._strictest_pod_limit:
+                return f"limit: {len(pods)} pods would have faults, a running task allows {self._strictest_pod_limit}"
+        keys = fault_keys(self.state, run)
+        busy_targets = {
+            target
+            for other in self._runs
+            if other.node == node and not keys.isdisjoint(fault_keys(self.state, other) or keys)
+            for target in other.targets
+        }
+        shared_targets = sorted(busy_targets.intersection(targets))
+        if shared_targets:
+            return (
+                f"overlapping target: another run injects the same fault into {join_names(shared_targets, 3)} of {node}"
+            )
+        task_runs = [other for other in self._runs if other.id.task == task.id]
+        other_nodes = sorted(nodes_of(task_runs) - {node})
+        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:
+            return f"sequential: the task still has a run on {other_nodes[0]}"
+        if any(other.id.step == run.id.step and other.node == node and other.live for other in task_runs):
+            return f"{node} already has a run of this step"
+        return ""

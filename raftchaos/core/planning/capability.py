@@ -1,0 +1,49 @@
+"""Decides from a node's registry record alone whether the node can run a step.
+
+The record lists the fault types that the node supports and the names of its proxies. The catalog of faults is not
+consulted, because peers of different releases must reach the same decision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftchaos.core.fsm.results import join_names
+from raftchaos.model.nodes import Node
+from raftchaos.model.resolved import ResolvedFault, ResolvedStep
+
+PROXY_FAULT_TYPES: Final = frozenset({"latency", "http_error", "reset_peer"})
+"""The faults that apply to all of a node's proxies if `proxy` is not set, and so need at least one.
+
+This set is frozen at the first release, because replicas with different sets would diverge. For newer fault types, the
+node itself reports what it lacks before the task is accepted.
+"""
+
+
+def unsupported_reasons(node: Node, steps: Sequence[ResolvedStep]) -> list[str]:
+    """Return the reasons why the node cannot run these steps, or an empty list if it can."""
+    reasons = (reason for step in steps for fault in step.faults for reason in _reasons_for_fault(node, fault, step))
+    return list(dict.fromkeys(reasons))
+
+
+def unsupported_reasons_by_node(
+    nodes: Mapping[str, Node], names: Sequence[str], steps: Sequence[ResolvedStep]
+) -> dict[str, list[str]]:
+    """Return `unsupported_reasons` for each of the named nodes that has any."""
+    reasons_by_node = {name: unsupported_reasons(nodes[name], steps) for name in names}
+    return {name: reasons for name, reasons in reasons_by_node.items() if reasons}
+
+
+def _reasons_for_fault(node: Node, fault: ResolvedFault, step: ResolvedStep) -> list[str]:
+    if step.is_left_to_other_nodes(fault, node.proxies):
+        return []
+    if fault.type not in node.capabilities:
+        supported = join_names(sorted(node.capabilities)) or "none"
+        return [f"it does not support {fault.type} (it supports: {supported})"]
+    if fault.common.proxies:
+        proxies_note = f" (it has: {join_names(sorted(node.proxies), 3)})" if node.proxies else ""
+        return [f"it has no proxy {name}{proxies_note}" for name in fault.common.proxies if name not in node.proxies]
+    if fault.type in PROXY_FAULT_TYPES and not node.proxies and not step.pod_rules:
+        return [f"it has no proxy, and {fault.type} needs one"]
+    return []

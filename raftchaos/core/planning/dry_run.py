@@ -1,0 +1,143 @@
+"""Dry runs: what submitting an experiment would do now, as shown by `--dry-run`.
+
+A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import convert
+from msgspec.structs import replace
+
+from raftchaos.core.fsm import run_reasons, snapshot
+from raftchaos.core.fsm.access import Access
+from raftchaos.core.fsm.commands import OmitRuns, PlanRuns
+from raftchaos.core.fsm.dedup import ResultCache
+from raftchaos.core.fsm.progress import Progress, max_concurrent_nodes, slots
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning import admission, targeting
+from raftchaos.core.planning.modes import PlanningRound, next_commands
+from raftchaos.core.planning.planner import count_runs_per_node
+from raftchaos.core.planning.probe_assignment import assigned_nodes
+from raftchaos.model.api.tasks import (
+    BlastRadiusView,
+    PlannedLoad,
+    PlannedRun,
+    PlannedStep,
+    PreviewAnswer,
+    RefusalView,
+    SearchStage,
+)
+from raftchaos.model.for_people import fault_view, redact_load
+from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.runs import TOUCHED_COUNTER, Run, RunId, RunStatus, Survival
+from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.tasks import Task
+from raftchaos.records.record import from_plain
+
+DRY_RUN_TASK_ID = "preview"
+
+
+def pack_dry_run_state(state: ClusterState) -> bytes:
+    """Return a snapshot of the parts of the state that `dry_run_from_plain` needs."""
+    state = replace(state, finished={}, forgotten={}, lifted={}, completed={}, notices={}, access=Access())
+    return snapshot.pack(snapshot.Snapshot(0, state, ResultCache()))
+
+
+def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
+    """Perform a dry run on plain data. This runs in another process, because a task may have very many runs."""
+    cluster_state = snapshot.unpack(from_plain(state, bytes)).state
+    return dry_run(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
+
+
+def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewAnswer:
+    """Return what would happen if an experiment were submitted now."""
+    admitted = admission.admit(state, DRY_RUN_TASK_ID, orchestration, now_ms)
+    task = admitted.task
+    safety_limits = orchestration.limits
+    active_nodes = len(targeting.schedulable_nodes(state.nodes))
+    max_concurrent = min(targeting.max_nodes(safety_limits, active_nodes), max(active_nodes, 1))
+    return PreviewAnswer(
+        accepted=admitted.accepted is not None,
+        refusals=tuple(
+            RefusalView(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in admitted.refusals
+        ),
+        name=orchestration.name,
+        mode=orchestration.mode,
+        deadline_seconds=orchestration.deadline_seconds,
+        disarmed=tuple(orchestration.disarmed_safety_nets),
+        targets=() if task is None else task.targets,
+        takers=0 if task is None else max_concurrent_nodes(task),
+        stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.joins, default=0) + 1))),
+        limits=BlastRadiusView(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
+        steps=tuple(_describe_steps(state, orchestration, admitted.accepted, now_ms)),
+        load=tuple(_describe_loads(state, orchestration, task)),
+    )
+
+
+def _describe_loads(
+    state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None
+) -> Iterator[PlannedLoad]:
+    for load in orchestration.load:
+        nodes = () if task is None else tuple(assigned_nodes(load.sent_by, task, state.nodes))
+        request = redact_load(load.sends)
+        target = (
+            f"{request.method} {request.url}"
+            if (request.url or "").startswith("http")
+            else request.url or request.address or ""
+        )
+        yield PlannedLoad(load.name, target, request.requests_per_second, nodes)
+
+
+def _describe_steps(
+    state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None, now_ms: int
+) -> Iterator[PlannedStep]:
+    runs: list[list[PlannedRun]] = [[] for _ in orchestration.steps]
+    if task is not None and task.targets:
+        target_groups = [task.targets]
+        if orchestration.mode is CoordinationMode.SEQUENTIAL:  # Each target runs all steps on its own.
+            target_groups = [(name,) for name in task.targets]
+        for targets in target_groups:
+            for run, seconds in _simulate_runs(state, replace(task, targets=targets), now_ms):
+                runs[run.step].append(PlannedRun(str(run), run.node, seconds))
+    for step, step_runs in zip(orchestration.steps, runs, strict=True):
+        yield PlannedStep(
+            name=step.name,
+            scenario=step.scenario,
+            faults=tuple(fault_view(fault.type, fault.parameters, fault.one_shot) for fault in step.faults),
+            duration_seconds=step.duration_seconds,
+            delay_before_seconds=step.delay_before_seconds,
+            continue_on_failure=step.continue_on_failure,
+            pods=tuple(map(str, step.pods)),
+            runs=tuple(step_runs),
+            when="" if step.when is None else str(step.when),
+            stage=convert(None if step.fault_set else step.stage, SearchStage | None, from_attributes=True),
+        )
+
+
+def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, float]]:
+    """Return the runs that the planner would plan in the first iteration if all succeeded without delays."""
+    steps = tuple(replace(step, delay_before_seconds=0.0, when=None) for step in task.orchestration.steps)
+    single_iteration = replace(task.orchestration, steps=steps, iterations=1)
+    task = replace(task, status=TaskStatus.RUNNING, orchestration=single_iteration, joins=())
+    ended_runs: list[Run] = []
+    simulated: list[tuple[RunId, float]] = []
+    for _ in range(sum(len(slots(task, index)) for index in range(len(steps))) + 1):
+        commands = next_commands(PlanningRound(state, now_ms, count_runs_per_node(state)), Progress(task, ended_runs))
+        plan_commands = [command for command in commands if isinstance(command, PlanRuns)]
+        if not plan_commands:
+            break
+        for run_id, seconds in plan_commands[0].runs:
+            run = RunId.parse(run_id)
+            simulated.append((run, seconds))
+            effects = ({TOUCHED_COUNTER: 1},) * len(steps[run.step].faults)
+            ended = Run(
+                run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=effects, survival=Survival.SURVIVED
+            )
+            ended_runs.append(ended)
+        omitted = (
+            RunId.parse(run_id) for command in commands if isinstance(command, OmitRuns) for run_id, _ in command.runs
+        )
+        ended_runs += [Run(run, RunStatus.SKIPPED, run.node, reason=run_reasons.CONDITION_FALSE) for run in omitted]
+    return simulated

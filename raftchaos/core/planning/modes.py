@@ -1,0 +1,452 @@
+"""Plans the next runs of a task according to its coordination mode.
+
+The modes are parallel, sequential, leaderAssigned and peerToPeer. They differ in which node gets a slot (see
+`raftchaos.core.fsm.progress`) and in which failures end the task. A mode's function returns the commands that are due, an
+empty list while the task waits, or None once the iteration is over.
+
+A planned run is an *offer*, which expires if no node requests it in time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from itertools import pairwise
+
+from raftchaos import limits
+from raftchaos.core.evaluation import bisection
+from raftchaos.core.evaluation.evaluator import Evaluator
+from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
+from raftchaos.core.evaluation.verdict import first_failure, step_failure
+from raftchaos.core.explore import sequential
+from raftchaos.core.explore.participants import entry_is_gone
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import (
+    Command,
+    EndSearch,
+    FinishTask,
+    OmitRuns,
+    PlanRuns,
+    SkipRun,
+    WatchRecovery,
+    WindDownTask,
+)
+from raftchaos.core.fsm.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.planning import capability
+from raftchaos.core.planning.conditions import evaluate_condition
+from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.problems import ExpressionError
+from raftchaos.model.reasons.execution import ConditionNotEvaluated
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.resolved import AssertionKind, ProbePhase, ResolvedStep
+from raftchaos.model.runs import ANY_NODE, Run
+from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.records.record import MAX_INT64
+
+
+@dataclass(slots=True)
+class PlanningRound:
+    """The inputs of one round of planning."""
+
+    state: ClusterState
+    now_ms: int
+    runs_per_node: dict[str, int] = field(default_factory=dict)
+    """The number of runs on each node, including those planned in this round."""
+    evaluator: Evaluator = field(default_factory=Evaluator)
+    """The leader's evaluation of the tasks' services."""
+
+
+def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Return the next commands for a running task, or an empty list while it waits.
+
+    An iteration with a failure is the last one. So is a rollout stage that the service is not known to have survived.
+    """
+    task = progress.task
+    if task.orchestration.explore is not None:
+        if task.orchestration.is_sequential_exploration:
+            return _plan_sequential_exploration(round_, progress)
+        return _plan_exploration(round_, progress)
+    commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
+    if commands is not None:
+        return commands
+    stage_is_inconclusive = task.orchestration.rollout is not None and bool(task.judged.unknown)
+    if progress.iteration == task.iterations or stage_is_inconclusive or first_failure(progress):
+        return plan_finish(round_, progress)
+    if not _rollout_may_advance(round_, progress):
+        return []
+    return _MODE_PLANNERS[task.orchestration.mode](round_, progress.for_iteration(progress.iteration + 1)) or []
+
+
+def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Give each target a run whenever it can take one, until the exploration is over."""
+    task = progress.task
+    nodes = round_.state.nodes
+    if task.searched.over:
+        return plan_finish(round_, progress)
+    if task.searched.findings.ending or (task.may_have_injected and round_.now_ms >= task.deadline_ms):
+        return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
+    if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
+        return [EndSearch(round_.state.term, task.id, run_reasons.NO_ENTRY)]
+    due = [
+        (0, name, name)
+        for name, state in progress.states(0).items()
+        if state in (SlotState.EMPTY, SlotState.AGAIN) and name in nodes and nodes[name].schedulable
+    ]
+    return _plan_attempts(round_, progress, due) if due else []
+
+
+def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Apply one set of faults after another to all requests, until the deadline or the failure budget is reached."""
+    task = progress.task
+    exploration = progress.task.orchestration.explore
+    assert exploration is not None
+    if task.searched.over or next(sequential.remaining_steps(progress), None) is None:
+        return plan_finish(round_, progress)
+    if task.may_have_injected and round_.now_ms >= task.deadline_ms:
+        return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
+    failed_requests = (
+        max(round_.evaluator.failed_requests(task), task.searched.findings.failed) if task.may_have_injected else 0
+    )
+    if failed_requests >= exploration.failures_at_most:
+        return [EndSearch(round_.state.term, task.id, run_reasons.FAILURE_BUDGET_SPENT)]
+    return _plan_parallel(round_, progress) or []
+
+
+def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
+    """Return whether the hold time has passed and the service is known to be healthy.
+
+    The hold time restarts after a pause, during which the service was not observed.
+    """
+    rollout = progress.task.orchestration.rollout
+    evaluator = round_.evaluator
+    if rollout is None:
+        return True
+    since_ms = max(progress.last_ended_ms, progress.task.resting_ms)
+    hold_is_over = round_.now_ms - since_ms >= rollout.hold_seconds * 1000
+    return (
+        hold_is_over
+        and evaluator.has_samples_until(progress.last_ended_ms)
+        and not evaluator.assess_health(progress.task).wait_reason
+    )
+
+
+def skip_reason(nodes: Mapping[str, Node], name: str) -> str:
+    """Return why a run on this node certainly cannot take place, or an empty string.
+
+    A degraded node has no such reason, because it may soon recover.
+    """
+    node = nodes.get(name)
+    if node is None:
+        return run_reasons.NODE_REMOVED
+    if node.drained:  # This takes precedence over a failure, since nodes are drained in order to stop them.
+        return run_reasons.NODE_DRAINED
+    return run_reasons.NODE_FAILED if node.status is NodeStatus.FAILED else ""
+
+
+def _plan_parallel(round_: PlanningRound, progress: Progress) -> list[Command] | None:
+    """Run each step on all targets at once. The next step begins when all of them have ended."""
+    return _plan_steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}))
+
+
+def _plan_leader_assigned(round_: PlanningRound, progress: Progress) -> list[Command] | None:
+    """Assign each step to the least loaded capable node, and to another one if that node is lost."""
+    return _plan_steps(
+        round_, progress, lambda step, slot: _least_loaded_node(round_, progress, step, slot), FAILING_STATES
+    )
+
+
+def _plan_peer_to_peer(round_: PlanningRound, progress: Progress) -> list[Command] | None:
+    """Offer each step to all nodes, which request it themselves."""
+    return _plan_steps(round_, progress, lambda _step, _slot: ANY_NODE, FAILING_STATES)
+
+
+def _plan_sequential(round_: PlanningRound, progress: Progress) -> list[Command] | None:
+    """Run all steps on one node at a time, in name order. The steps of a lost node are not reassigned."""
+    for node in progress.task.targets:
+        commands = _plan_steps(
+            round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}), only_node=node
+        )
+        if commands is not None:
+            return commands
+    return None
+
+
+def _plan_steps(
+    round_: PlanningRound,
+    progress: Progress,
+    node_for: Callable[[int, str], str],
+    fatal_states: frozenset[SlotState],
+    *,
+    only_node: str = "",
+) -> list[Command] | None:
+    """Plan the steps of an iteration, or return None once all of them are over.
+
+    Each step waits for the previous one, unless the task sets `stepsInParallel`.
+
+    Args:
+        node_for: Returns the node that gets a slot, given the step and the slot.
+        fatal_states: The slot states that end the task, unless the step sets `continueOnFailure`.
+        only_node: If it is set, only this node's slots are planned.
+    """
+    orchestration = progress.task.orchestration
+    concurrent = orchestration.steps_in_parallel
+    step_order = (
+        sequential.remaining_steps(progress)
+        if orchestration.is_sequential_exploration
+        else bisection.step_order(progress)
+    )
+    commands: list[Command] = []
+    has_unsettled_steps = False
+    for index in step_order:
+        states = {slot: progress.state(index, slot) for slot in _step_slots(progress, index, only_node)}
+        wind_down = _wind_down_if_failed(round_, progress, index, states, fatal_states)
+        if wind_down:
+            return wind_down
+        due_slots = [
+            slot
+            for slot, state in states.items()
+            if state in (SlotState.EMPTY, SlotState.AGAIN) and round_.now_ms >= progress.due_ms(index, slot)
+        ]
+        if due_slots:
+            has_started = any(state is not SlotState.EMPTY for state in states.values())
+            will_be_skipped = only_node and skip_reason(round_.state.nodes, only_node)
+            origin_ms = (
+                _delay_origin_ms(progress, index, only_node)
+                if concurrent and not has_started
+                else progress.last_ended_ms
+            )
+            if has_started or will_be_skipped or _delay_is_over(round_, progress, index, origin_ms):
+                commands += _plan_attempts(
+                    round_, progress, [(index, slot, node_for(index, slot)) for slot in due_slots]
+                )
+        is_unsettled = not UNSETTLED_STATES.isdisjoint(states.values())
+        has_unsettled_steps = has_unsettled_steps or is_unsettled
+        if concurrent:
+            continue
+        if is_unsettled:
+            break
+        if only_node and states.get(only_node) in (SlotState.LOST, SlotState.SKIPPED):
+            break  # The node's remaining steps are left out as well.
+    return commands if has_unsettled_steps else None
+
+
+def _step_slots(progress: Progress, step: int, only_node: str) -> list[str]:
+    return [slot for slot in slots(progress.task, step, progress.iteration) if only_node in ("", slot)]
+
+
+def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
+    """Return the time from which a step's delay counts when steps run concurrently.
+
+    Concurrent steps keep their relative offsets even if one of them was held up. Each run that started a step, or
+    resumed it after a pause, implies a common origin, and the latest origin counts. The result lies in the far future
+    while a step with a shorter delay has not been planned, or a paused run has not been resumed.
+    """
+    steps = progress.task.orchestration.steps
+    origins_ms: list[int] = []
+    for index, other in enumerate(steps):
+        other_slots = _step_slots(progress, index, only_node)
+        attempts_by_slot = [runs for slot in other_slots if (runs := progress.attempts(index, slot))]
+        is_unconditional = other.when is None
+        is_earlier = other.delay_before_seconds < steps[step].delay_before_seconds
+        if other_slots and not attempts_by_slot and is_unconditional and is_earlier:
+            return MAX_INT64
+        retrying_slots = (slot for slot in other_slots if progress.state(index, slot) is SlotState.AGAIN)
+        if any(progress.attempts(index, slot)[-1].reason == run_reasons.PAUSED for slot in retrying_slots):
+            return MAX_INT64
+        anchor_runs = [
+            run
+            for runs in attempts_by_slot
+            for previous, run in pairwise(runs)
+            if previous.reason == run_reasons.PAUSED
+        ]
+        if attempts_by_slot and is_unconditional:
+            anchor_runs.append(min((runs[0] for runs in attempts_by_slot), key=lambda run: run.planned_ms))
+        end_offset_seconds = other.delay_before_seconds + other.duration_seconds
+        origins_ms += [run.planned_ms - int(1000 * (end_offset_seconds - run.duration_seconds)) for run in anchor_runs]
+    return max(origins_ms, default=progress.last_ended_ms)
+
+
+_MODE_PLANNERS: dict[CoordinationMode, Callable[[PlanningRound, Progress], list[Command] | None]] = {
+    CoordinationMode.PARALLEL: _plan_parallel,
+    CoordinationMode.SEQUENTIAL: _plan_sequential,
+    CoordinationMode.LEADER_ASSIGNED: _plan_leader_assigned,
+    CoordinationMode.PEER_TO_PEER: _plan_peer_to_peer,
+}
+
+
+def _wind_down_if_failed(
+    round_: PlanningRound,
+    progress: Progress,
+    step: int,
+    states: Mapping[str, SlotState],
+    fatal_states: frozenset[SlotState],
+) -> list[Command]:
+    """Return the command that fails the task if a slot is in a fatal state, and otherwise nothing."""
+    task = progress.task
+    if task.orchestration.steps[step].continue_on_failure:
+        return []
+    for slot, state in states.items():
+        if state in fatal_states:
+            failure = step_failure(progress, step, slot, state)
+            explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure, progress.rollout_position)
+            return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), explanation)]
+    return []
+
+
+def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Return the commands that finish a task that starts no more runs, once its runs have ended.
+
+    If faults were active and the task checks the service afterward, it first waits for the recovery.
+    """
+    task = progress.task
+    term = round_.state.term
+    if not progress.all_ended:
+        return []
+    if task.status is TaskStatus.RECOVERING:
+        recovery_is_decided = round_.evaluator.assess_health(task).is_decided
+        return [FinishTask(term, task.id, round_.evaluator.evaluate(task))] if recovery_is_decided else []
+    needs_evaluation = task.may_have_injected and not task.recovering_ms and task.final in (None, TaskStatus.ABORTED)
+    if needs_evaluation and not round_.evaluator.has_samples_until(progress.last_ended_ms):
+        return []  # The verdict needs all samples up to the end of the last fault.
+    may_watch_recovery = needs_evaluation and not round_.state.halted
+    orchestration = task.orchestration
+    has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in orchestration.steady_state)
+    has_late_assertions = any(
+        assertion.claim in (AssertionKind.ANOMALIES, AssertionKind.LEDGER) for assertion in orchestration.assertions
+    )
+    if may_watch_recovery and (has_recovery_probes or has_late_assertions):
+        return [WatchRecovery(term, task.id, round_.evaluator.evaluate(task))]
+    return [FinishTask(term, task.id, round_.evaluator.evaluate(task))]
+
+
+def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:
+    """Return whether a step has to wait until the service is known to be healthy.
+
+    A concurrent step does not wait while a fault that it is meant to overlap is in effect, and a one-shot fault stays
+    in effect for some time. A step that continues on a replaced target does not wait for recovery either.
+    """
+    task = progress.task
+    steps = progress.task.orchestration.steps
+    iteration_runs = [run for run in progress.runs if run.id.iteration == progress.iteration]
+    lingering_one_shots = (
+        not steps[run.id.step].runs_full_duration and round_.now_ms - run.ended_ms < 1000 * CONFIRMATION_SECONDS
+        for run in iteration_runs
+        if run.active_ms and run.id.step != step
+    )
+    if task.orchestration.steps_in_parallel and (any(run.live for run in iteration_runs) or any(lingering_one_shots)):
+        return False
+    health = round_.evaluator.assess_health(task)
+    was_retargeted = any(run.id.step == step and run.reason == run_reasons.REPLACED for run in iteration_runs)
+    return (health.awaits_recovery and not was_retargeted) or bool(
+        health.wait_reason and (task.resting_ms or not task.may_have_injected)
+    )
+
+
+def _plan_attempts(round_: PlanningRound, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
+    """Plan the next attempts of one step's slots, each given as (step, slot, node).
+
+    A run that its node certainly cannot take is planned and immediately skipped, so that the report covers every node.
+    Nothing is planned until the service is known to be healthy, replaced pods have been looked up, and the step's
+    condition is decided.
+    """
+    term = round_.state.term
+    task = progress.task
+    if _waits_for_health(round_, progress, due[0][0]):
+        return []
+    if progress.needs_pod_lookup:
+        return []
+    try:
+        should_run = evaluate_condition(progress, due[0][0], round_.evaluator)
+    except ExpressionError as error:
+        failure = ConditionNotEvaluated(task.orchestration.steps[due[0][0]].name, str(error))
+        explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure)
+        return [WindDownTask(term, task.id, str(TaskStatus.FAILED), explanation)]
+    if should_run is None or (not should_run and _waits_for_condition(round_, progress, due[0][0])):
+        return []
+    planned: list[tuple[str, float]] = []
+    omitted: list[tuple[str, float]] = []
+    skip_commands: list[Command] = []
+    is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
+    for step, slot, node in due:
+        run, seconds = progress.next_run(step, slot, node)
+        if _is_uninvolved(task.orchestration.steps[step], round_.state.nodes.get(node)):
+            omitted.append((str(run), seconds))
+            continue
+        planned.append((str(run), seconds))
+        if node != ANY_NODE:
+            round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
+        reason = "" if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
+        if reason:
+            skip_commands.append(SkipRun(term, str(run), reason))
+    if not should_run:
+        return [OmitRuns(term, task.id, planned)]
+    commands: list[Command] = []
+    if planned:
+        commands.append(PlanRuns(term, task.id, planned))
+    commands += skip_commands
+    if omitted:
+        commands.append(OmitRuns(term, task.id, omitted))
+    return commands
+
+
+def _is_uninvolved(step: ResolvedStep, node: Node | None) -> bool:
+    """Return whether all proxies of an exploration's set of faults are on other nodes."""
+    return node is not None and all(step.is_left_to_other_nodes(fault, node.proxies) for fault in step.faults)
+
+
+def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -> bool:
+    """Return whether a step whose condition is false still has time to wait for it to become true."""
+    task = progress.task
+    step_spec = progress.task.orchestration.steps[step]
+    if step_spec.when is None or not step_spec.when.holds or progress.condition_held(step_spec.when.of) is not None:
+        return False
+    since_ms = progress.last_ended_ms or task.approved_ms or task.submitted_ms
+    return round_.now_ms - since_ms < (step_spec.delay_before_seconds + step_spec.when.wait_seconds) * 1000
+
+
+def _delay_is_over(round_: PlanningRound, progress: Progress, step: int, origin_ms: int) -> bool:
+    """Return whether the step's delay has passed since `origin_ms` or, if that is 0, since the task could begin."""
+    task = progress.task
+    delay = task.orchestration.steps[step].delay_before_seconds
+    return delay <= 0 or round_.now_ms - (origin_ms or task.approved_ms or task.submitted_ms) >= delay * 1000
+
+
+def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slot: str) -> str:
+    """Choose the node for a step in leaderAssigned.
+
+    A run whose target was replaced stays on its node. Otherwise the choice avoids nodes that found no target, in this
+    or an earlier iteration, then avoids the node that just lost the run, and then prefers the fewest runs and the first
+    name. If no capable node is schedulable, one is chosen anyway, since it may return before the run is skipped.
+    """
+    task = progress.task
+    nodes = round_.state.nodes
+    steps = [task.orchestration.steps[step]]
+    capable = [
+        name for name in task.targets if name in nodes and not capability.unsupported_reasons(nodes[name], steps)
+    ]
+    candidates = [name for name in capable if nodes[name].schedulable] or capable or list(task.targets)
+    attempts = progress.attempts(step, slot)
+    if attempts and attempts[-1].reason == run_reasons.REPLACED and attempts[-1].node in candidates:
+        return attempts[-1].node
+    last_failed_node = attempts[-1].node if attempts and attempts[-1].reason != run_reasons.PAUSED else ""
+    no_target_now = {run.node for run in attempts if run.reason == run_reasons.NO_TARGET}
+    no_target_ever = {run.node for run in progress.runs if run.id.step == step and run.reason == run_reasons.NO_TARGET}
+    return min(
+        candidates,
+        key=lambda name: (
+            name in no_target_now,
+            name in no_target_ever,
+            name == last_failed_node,
+            round_.runs_per_node.get(name, 0),
+            name,
+        ),
+    )
+
+
+def is_offer_expired(state: ClusterState, now_ms: int, run: Run) -> bool:
+    """Return whether a planned run has waited too long for a node to request it.
+
+    Nodes cannot request runs while there is no leader, so the timeout restarts with each new leader.
+    """
+    return now_ms - max(run.planned_ms, run.asked_ms, state.leader_ms) > limits.OFFER_TIMEOUT * 1000

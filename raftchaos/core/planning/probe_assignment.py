@@ -1,0 +1,60 @@
+"""Assigns each probe and load to the nodes that run it.
+
+The assignment is a function of the replicated state, so all peers agree on it without exchanging messages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raftchaos import limits
+from raftchaos.core.planning.targeting import matches
+from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.resolved import SourcePolicy, TargetRule
+from raftchaos.model.tasks import Task
+
+
+class ProbeAssignmentCache:
+    """A cache of probe assignments, which are recomputed when the registry or a task's targets change."""
+
+    def __init__(self) -> None:
+        self._nodes: Mapping[str, Node] = {}
+        self._by_task: dict[str, tuple[tuple[str, ...], list[list[str]]]] = {}
+
+    def nodes_by_probe(self, task: Task, nodes: Mapping[str, Node]) -> list[list[str]]:
+        """Return the names of the assigned nodes for each probe of a task."""
+        if nodes is not self._nodes or len(self._by_task) > limits.MAX_UNFINISHED_TASKS:
+            self._nodes = nodes
+            self._by_task = {}
+        if task.id in self._by_task:
+            cached_targets, assignments = self._by_task[task.id]
+            if cached_targets is task.targets:
+                return assignments
+        assignments = [assigned_nodes(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]
+        self._by_task[task.id] = (task.targets, assignments)
+        return assignments
+
+
+def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+    """Return the sorted names of the nodes that currently run a probe or send a load.
+
+    Failed nodes and nodes of another environment are never assigned, so the next node takes over from a failed one. If
+    a single node is needed, one that is not a target is preferred, because faults on its own machine would distort the
+    results. The node that led when the task was submitted comes last among equals, so that the service is still
+    observed if the leader is lost.
+
+    Args:
+        placement: Where the probe or load is configured to run.
+    """
+    eligible = sorted(
+        name
+        for name, node in nodes.items()
+        if node.incarnation
+        and node.status is not NodeStatus.FAILED
+        and node.environment in ("", task.orchestration.environment)
+    )
+    if isinstance(placement, SourcePolicy):
+        if placement is SourcePolicy.TARGETS:
+            return [name for name in eligible if name in task.targets]
+        return sorted(eligible, key=lambda name: (name in task.targets, name == task.led_by))[:1]
+    return [name for name in eligible if matches(nodes[name], placement)]

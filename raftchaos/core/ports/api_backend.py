@@ -1,0 +1,561 @@
+"""The backend interface of the HTTP API: everything that the API needs from its peer.
+
+The peer implements `PeerServices` on top of the replica, the replicated state, the agent and the proxies. The API and
+its tests know nothing else about a peer. All methods are called from the event loop's thread. Properties and
+synchronous methods are cheap, do no I/O and never raise. Coroutines raise only subclasses of `RaftchaosError`.
+
+The plain data classes are the values that the peer and its API exchange through these interfaces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from raftchaos.address import HTTPS
+from raftchaos.core.fsm.commands import Command
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.core.fsm.task_history import TaskRecord
+from raftchaos.core.ports.components import DryRunDetails, ProposalResult, ReplicaStatus, needs_new_cluster
+from raftchaos.core.stats.traffic_totals import TrafficTotals
+from raftchaos.errors import NoQuorum, UsageError, error_from_code
+from raftchaos.hints import HINT_KEYS, Hint, RunCommand, decode_hint
+from raftchaos.model.api.access import AuditLine, IssuedToken
+from raftchaos.model.api.analytics import HealthScore
+from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody
+from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.events import Event
+from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.model.resolved import ResolvedOrchestration
+
+LAST_EVENT_NUMBER = 2**31 - 1
+"""An upper bound on event numbers. An `EventId` with this number comes after all events of its index."""
+_MAX_DIGITS = 19
+
+
+@dataclass(frozen=True, order=True, slots=True)
+class EventId:
+    """The position of an event. It is the same on all peers, so a stream can resume at another peer."""
+
+    index: int
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.index}-{self.number}"
+
+    @classmethod
+    def parse(cls, text: str) -> EventId:
+        """Parse `INDEX-NUMBER`, or `INDEX_FILE` for the position after all events of that index.
+
+        Raises:
+            UsageError: If the text has neither form.
+        """
+        index, dash, number = text.partition("-")
+        if index.isascii() and index.isdigit() and len(index) <= _MAX_DIGITS:
+            if not dash:
+                return cls(int(index), LAST_EVENT_NUMBER)
+            if number.isascii() and number.isdigit() and len(number) <= _MAX_DIGITS:
+                return cls(int(index), int(number))
+        raise UsageError(f"found the event id {text[:60]!r}, expected INDEX-NUMBER such as 120-0, or an index")
+
+
+@dataclass(frozen=True, slots=True)
+class EventGap:
+    """A marker for missing events in a stream, which the peer has dropped or never saw.
+
+    A reader that needs them has to read the tasks again. `after` is the last position that the reader had. `before` is
+    the position of its next event, or the newest position that the peer knows.
+    """
+
+    after: EventId
+    before: EventId
+
+
+@dataclass(frozen=True, slots=True)
+class DriftReport:
+    """The result of comparing this peer's active faults with its undo journal, for its metrics."""
+
+    observed: tuple[ObservedFault, ...] = ()
+    mismatches: tuple[str, ...] = ()
+    """The mark of each fault that disagreed with the undo journal in two consecutive checks."""
+    orphans: int = 0
+    """The number of task faults that were active without a lease or an undo record in two consecutive checks."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProxyRecord:
+    """A proxy of this node. `stats` counts since the data plane started, and is None while it is down."""
+
+    name: str
+    listen: str
+    """The `HOST:PORT` that the proxy listens on."""
+    upstream: str
+    """The `HOST:PORT` that the proxy forwards to."""
+    stats: ProxyStatistics | None
+    certificate: str = ""
+    """The path of the certificate with which the proxy terminates TLS, `auto`, or empty if it does not."""
+    own_certificate: str = ""
+    """The certificate that the peer generated for `auto`, in PEM format."""
+    called: str = ""
+    """The proxy's name in the toxiproxy API, or empty if it was neither created nor changed there."""
+    cluster: str = ""
+    """The ports (`HOST:FIRST-LAST`) for servers that the upstream announces, or empty if addresses are not rewritten.
+    """
+    part_of: str = ""
+    """The proxy whose `cluster` range contains this one's port. `upstream` is empty until a server is assigned."""
+    problems: tuple[str, ...] = ()
+    """The reasons why clients may bypass the proxies of the cluster."""
+
+    @property
+    def sees_decrypted_traffic(self) -> bool:
+        """Whether the proxy sees the plaintext of traffic that TLS protects on either side."""
+        return bool(self.certificate) or self.upstream.startswith(HTTPS)
+
+
+@dataclass(frozen=True, slots=True)
+class FanoutResult:
+    """The responses of other peers to one query, as raw bytes that the caller must validate."""
+
+    answers: Mapping[str, bytes]
+    """The response of each peer that answered, by name."""
+    unanswered: Mapping[str, str]
+    """The reason why each remaining peer did not answer, by name."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerHealth:
+    """The liveness and readiness of this peer."""
+
+    live: bool
+    """False if only a restart can help, in which case /healthz returns 503."""
+    ready: bool
+    """Whether the peer has caught up since its start, knows a leader, and has registered its incarnation."""
+    reasons: tuple[str, ...] = ()
+    """The reasons why the peer is not live, not ready or not healthy, for users to read."""
+
+
+class AccessServices(Protocol):
+    """The management of tokens and certificates.
+
+    Writes wait and raise like those of `PeerServices`. Without TLS (`--insecure`) they raise `Refused`.
+    """
+
+    @property
+    def certificate(self) -> bytes:
+        """The DER-encoded certificate that this peer presents to API clients, or empty without TLS."""
+        ...
+
+    async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
+        """Issue an API token.
+
+        Raises:
+            Conflict: If the name is taken.
+        """
+        ...
+
+    async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:
+        """Issue a client certificate, which is listed and revoked like a token.
+
+        Args:
+            request: A PKCS #10 certificate request in PEM format.
+
+        Returns:
+            The certificate chain and the CAs to trust, both in PEM format.
+
+        Raises:
+            Refused: If this peer does not have the CA's key.
+        """
+        ...
+
+    async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
+        """Issue a join token, for one peer if `single` and otherwise for any number."""
+        ...
+
+    async def revoke_token(self, token: str) -> str:
+        """Revoke a token by its ID or name, and return its ID.
+
+        Raises:
+            NotFound: If there is no such token.
+        """
+        ...
+
+    async def rotate_ca(self) -> str:
+        """Start rotating the CA, and return the new CA's fingerprint.
+
+        Raises:
+            Refused: If this peer does not have the CA's key.
+        """
+        ...
+
+
+class AnalystServices(Protocol):
+    """The peer's analyst process, which answers analytics queries."""
+
+    async def query(self, what: str, **fields: Any) -> bytes:
+        """Return the response to a query: JSON for the API, or aggregates in their wire format for other peers.
+
+        The analyst's own refusals are raised as well.
+
+        Raises:
+            AnalystUnavailable: If the analyst is unavailable.
+            Busy: If too many queries are waiting.
+        """
+        ...
+
+
+class OtherPeers(Protocol):
+    """A client for the APIs of the cluster's other peers."""
+
+    async def query_all(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
+    ) -> FanoutResult:
+        """Request `path` under /analytics from all other peers, or from `nodes`, in parallel and with a timeout.
+
+        A peer that does not answer, or whose response is too long, is reported in the result.
+
+        Raises:
+            Busy: If too many such queries are in flight.
+        """
+        ...
+
+    async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
+        """Forward a request to a node's peer, and return its JSON response.
+
+        The other peer sees this peer as the caller, and its refusals are raised here.
+
+        Args:
+            target: The request's path and query string.
+
+        Raises:
+            Unreachable: If the peer cannot be reached.
+        """
+        ...
+
+
+class TaskRecords(Protocol):
+    """This peer's observations of tasks, from which reports are built."""
+
+    async def read(self, task: str) -> TaskRecord | None:
+        """Return this peer's record of a finished task, or None if it has none."""
+        ...
+
+    async def read_unfinished(self, task: str, until_ms: int) -> TaskRecord | None:
+        """Return this peer's record of an unfinished task up to `until_ms`, or None if the task is unknown."""
+        ...
+
+
+class PeerServices(Protocol):
+    """A peer, as its API sees it.
+
+    Writes work on any peer, because they are forwarded to the leader. Unless documented otherwise, they wait at most
+    `limits.WRITE_TIMEOUT` seconds, and return once this peer has applied the command. They raise:
+
+    - the error that a refusal names, such as `NotFound`, `Conflict`, `Refused` or `Halted` (see `raise_for_result`);
+    - `NoQuorum` if the command was certainly not written (see `no_quorum_message`);
+    - `OutcomeUnknown` if it may have been written;
+    - `Busy` if this peer has too many writes in flight.
+    """
+
+    # Identity and components
+
+    @property
+    def name(self) -> str:
+        """The name of this peer and of its node."""
+        ...
+
+    @property
+    def cluster(self) -> str:
+        """The ID of the cluster, or empty until this peer is a member."""
+        ...
+
+    @property
+    def insecure(self) -> bool:
+        """Whether the peer was started with `--insecure`."""
+        ...
+
+    @property
+    def certificate_expiry(self) -> float:
+        """The expiry time of the peer's certificate in seconds since the Unix epoch, or 0 if it has none."""
+        ...
+
+    @property
+    def access(self) -> AccessServices:
+        """The management of tokens and certificates."""
+        ...
+
+    @property
+    def analyst(self) -> AnalystServices:
+        """The process that analyzes this peer's recordings."""
+        ...
+
+    @property
+    def peers(self) -> OtherPeers:
+        """The client for the other peers."""
+        ...
+
+    @property
+    def records(self) -> TaskRecords:
+        """This peer's observations of tasks."""
+        ...
+
+    # Reads
+
+    @property
+    def state(self) -> ClusterState:
+        """The newest applied state. It matches `applied_index` if no `await` separates the two reads."""
+        ...
+
+    @property
+    def applied_index(self) -> int:
+        """The Raft index of `state`."""
+        ...
+
+    def state_hash(self) -> str:
+        """Return the hexadecimal hash of `state`, which is the same on all peers at the same index."""
+        ...
+
+    def status(self) -> ReplicaStatus:
+        """Return the replica's role, term, leader, quorum and indexes."""
+        ...
+
+    @property
+    def last_confirmed_at(self) -> float:
+        """The last Unix time, in seconds, at which a majority confirmed that this peer was up to date, or 0."""
+        ...
+
+    def replication_lag(self) -> Mapping[str, int]:
+        """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
+        ...
+
+    def health(self) -> PeerHealth:
+        """Return the peer's liveness and readiness, for /healthz and /readyz."""
+        ...
+
+    def health_score(self, *, unexplained: bool = False) -> HealthScore | None:
+        """Return the health of this node's services in the last minute, or None if there is no data.
+
+        Args:
+            unexplained: Whether to count only the time during which no fault was active on this node.
+        """
+        ...
+
+    def active_faults(self) -> Sequence[ActiveFault]:
+        """Return the faults that are active on this peer, ordered by run."""
+        ...
+
+    async def observed_faults(self) -> Sequence[ObservedFault]:
+        """Read this peer's faults back from the system, and compare them with the undo journal."""
+        ...
+
+    @property
+    def unsupported_faults(self) -> Mapping[str, str]:
+        """The fault types that this machine cannot inject, each with the reason."""
+        ...
+
+    def local_halts(self) -> Sequence[HaltRecord]:
+        """Return the halts that this peer obeys but that the replicated state does not contain yet."""
+        ...
+
+    async def read_barrier(self) -> int:
+        """Wait until this peer has applied everything that was committed before the call, and return that index.
+
+        Raises:
+            NoQuorum: If no leader confirms the index in time.
+        """
+        ...
+
+    def backup(self) -> bytes:
+        """Return a consistent backup of the state, in the format of `raftchaos.core.fsm.backup`."""
+        ...
+
+    async def read_audit_trail(self, after: int | None, limit: int) -> Sequence[AuditLine]:
+        """Return up to `limit` audit records, oldest first: those after the index `after`, or else the newest."""
+        ...
+
+    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
+        """Stream the events after a position, or all future events if it is None, until the peer stops.
+
+        An `EventGap` marks missing events. The buffer is bounded, so a slow reader gets a gap instead of exhausting the
+        peer's memory. The caller must close the generator with `aclose()`.
+        """
+        ...
+
+    def metrics_text(self) -> str:
+        """Return this peer's metrics in the Prometheus text format 0.0.4."""
+        ...
+
+    async def execute(self, command: Command) -> ProposalResult:
+        """Replicate a command on behalf of the current caller. This serves all writes without a method of their own."""
+        ...
+
+    # Tasks
+
+    async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+        """Return the experiment with the Kubernetes pods that its rules select now, or unchanged if it targets nodes.
+
+        Raises:
+            Refused: If no pod may be targeted, or this peer cannot look up pods.
+        """
+        ...
+
+    async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
+        """Ask every target whether it can run its steps, and return their dry-run details.
+
+        The call changes nothing, and does not wait for nodes that are known to be down. An existing task is not checked
+        again.
+
+        Raises:
+            Refused: If a target lacks something, or is active but does not answer.
+        """
+        ...
+
+    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
+        """Accept an experiment as the task with this ID.
+
+        The ID is an idempotency key: submitting the same experiment again returns the existing task.
+
+        Raises:
+            Conflict: If the ID belongs to another experiment, or to a task that has left the history.
+            Halted: If the cluster is halted.
+            Refused: If the experiment is not admitted.
+        """
+        ...
+
+    # Nodes
+
+    async def remove_node(self, name: str) -> None:
+        """Remove a voter or observer from the registry and from the Raft membership. The call is idempotent.
+
+        Raises:
+            Refused: If the node has live runs, or is the last voter.
+        """
+        ...
+
+    async def promote_node(self, name: str) -> None:
+        """Promote an observer to a voter. The call is idempotent.
+
+        Raises:
+            NotFound: If there is no such node.
+            Refused: If there would be more than `limits.VOTERS` voters.
+        """
+        ...
+
+    async def join(self, body: JoinBody) -> JoinAnswer:
+        """Add a new peer to the cluster. The call is idempotent.
+
+        The new peer must already have proved that it holds the join token, or the caller must be allowed to admit
+        peers.
+
+        Raises:
+            Conflict: If the name belongs to another data directory.
+        """
+        ...
+
+    # Halts
+
+    async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
+        """Halt the cluster. This works without a quorum and never raises `NoQuorum`.
+
+        The peer reverts its own faults, records the halt on disk, notifies every reachable peer, and logs the halt if
+        there is a quorum.
+
+        Args:
+            halt_id: An ID that makes the request safe to retry. If it is empty, the peer generates one.
+        """
+        ...
+
+    async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
+        """Lift these halts, or all known ones if `halts` is None, and return the lifted IDs.
+
+        Raises:
+            NotFound: If a named halt is not in effect.
+        """
+        ...
+
+    # This node's proxies
+
+    @property
+    def traffic(self) -> TrafficTotals:
+        """The traffic that this node's proxies have relayed."""
+        ...
+
+    async def proxies(self) -> Sequence[ProxyRecord]:
+        """Return this node's proxies, sorted by name."""
+        ...
+
+    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
+        """Start a proxy and save it in the data directory. The call is idempotent.
+
+        If `listen` has port 0, the result contains the port that was assigned.
+
+        Args:
+            files: The fields of `raftchaos.core.ports.proxy_spec.TlsFiles`, which are checked on this machine.
+            cluster: See `ProxyRecord.cluster`.
+
+        Raises:
+            Conflict: If a proxy with this name has other settings.
+            HostEnvironmentError: If the address cannot be bound.
+            UsageError: If an address is invalid.
+        """
+        ...
+
+    async def remove_proxy(self, name: str) -> None:
+        """Stop and delete a proxy.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            Refused: If a fault is active on it.
+        """
+        ...
+
+
+def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the result of an applied command, or raise the error that it names if it is a refusal.
+
+    A refusal is `{"ok": False, "code": ..., "error": ...}` with an optional hint. Any other keys become the details of
+    the error.
+    """
+    if result.get("ok", False):
+        return result
+    message = str(result.get("error") or "the cluster refused the command")
+    details = {key: value for key, value in result.items() if key not in ("ok", "code", "error", *HINT_KEYS)}
+    raise error_from_code(str(result.get("code", "refused")), message, hint=decode_hint(result), details=details)
+
+
+def no_quorum_message(status: ReplicaStatus) -> str:
+    """Return the error message for a write that found no quorum, which names the missing peers."""
+    quorum = status.quorum
+    voters = len(quorum.voters)
+    reachable = len(quorum.reachable)
+    if quorum.has_quorum and status.leader is not None:
+        return f"the leader {status.leader} is known but did not respond in time: a disk or a peer may be slow"
+    if quorum.has_quorum:
+        return f"no leader: {reachable} of {voters} voting peers are reachable, and an election is running"
+    missing = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
+    if quorum.recovering:
+        restored = f"{', '.join(quorum.recovering)} {'was' if len(quorum.recovering) == 1 else 'were'} restored"
+        if needs_new_cluster(voters, len(quorum.recovering)):
+            return f"no quorum: {restored} from a backup, and the other voters have no majority"
+        return f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that"
+    return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {_unreachable_voters(status)})"
+
+
+def no_quorum_hint(status: ReplicaStatus) -> Hint:
+    """Return the remedy for the situation that `no_quorum_message` describes."""
+    if status.quorum.has_quorum:
+        return "wait a moment and repeat the request"
+    if needs_new_cluster(len(status.quorum.voters), len(status.quorum.recovering)):
+        return RunCommand(
+            "stop all peers, then run on the one with the newest data", "raftchaos node force-new-cluster"
+        )
+    if status.quorum.recovering:
+        return (
+            f"start {_unreachable_voters(status)} "
+            "(if its data is lost for good, see 'The majority is lost for good' in docs/operations.md)"
+        )
+    return NoQuorum.spec.hint
+
+
+def _unreachable_voters(status: ReplicaStatus) -> str:
+    return ", ".join(name for name in status.quorum.voters if name not in status.quorum.reachable) or "unknown"

@@ -1,0 +1,262 @@
+"""The health score of a node or service, from 0 to 100. It is simple enough for the main process to compute.
+
+The score is a weighted sum of *components* such as availability and latency (see `COMPONENT_SCALES`):
+
+    score = 100 − Σ loss,   loss of a component = weight · (100 − points) / Σ weights of the known components
+
+Unknown components are omitted and the other weights are rescaled, so missing data neither raises nor lowers the score.
+A component's points fall linearly from 100 at its `good` value to 0 at its `bad` value, like error budgets and
+saturation limits (Google, *Site Reliability Engineering*, chapters 4 and 6). A service that does not answer, or answers
+only with errors, must score 0 however good the other components are. Beyond `bad`, a component with a `fatal` value
+therefore loses more than its weight, again linearly. Losses are counted in whole hundredths of a point, so that the
+reported factors add up exactly.
+
+`HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of `limits.HEALTH_SPAN`
+seconds. The node reports the score of its newest span to the leader, which may abort experiments because of it. Users
+and metrics see the score of all retained spans, which cover one minute.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from itertools import takewhile
+from typing import Annotated, Final, NamedTuple
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.core.fsm.results import clip
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals
+from raftchaos.model.api.analytics import HealthFactor, HealthScore
+from raftchaos.records.record import Count, Text
+
+MIN_HEALTHY_SCORE: Final = 60
+"""No experiment should start while a health score is below this value."""
+MAX_SCORE_HUNDREDTHS: Final = 100 * 100
+"""The maximum score, in hundredths of a point."""
+
+
+SERVICE_COMPONENTS: Final = ("availability", "errors", "latency")
+"""The components that show whether a service answers. If all are unknown, so is the score, however idle the machine is.
+"""
+TOTAL: Final = "total"
+"""The pseudo-component that stands for the overall score."""
+
+
+@dataclass(frozen=True, slots=True)
+class ComponentScale:
+    """The linear mapping from a measurement to points: 100 at `good` or better, and 0 at `bad` or worse."""
+
+    weight: int
+    good: float
+    bad: float
+    description: str
+    """A description of the measurement, for users."""
+    fatal: float = math.inf
+    """The measurement at which the overall score reaches 0."""
+
+    def points(self, value: float) -> float:
+        """Return the points for a measurement, from 0 to 100."""
+        return 100.0 * min(1.0, max(0.0, (self.bad - value) / (self.bad - self.good)))
+
+    def loss(self, value: float, weight: float) -> float:
+        """Return the points (0 to 100) that a measurement costs the score, given its share `weight` of all weights."""
+        fatal_fraction = (
+            0.0 if math.isinf(self.fatal) else min(1.0, max(0.0, (value - self.bad) / (self.fatal - self.bad)))
+        )
+        return weight * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * fatal_fraction
+
+
+COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
+    "availability": ComponentScale(
+        30, 1.0, 0.95, "share of requests that got a complete response, whatever its status", 0.0
+    ),
+    "errors": ComponentScale(25, 0.001, 0.10, "share of requests that failed: with an error, or unanswered", 1.0),
+    "latency": ComponentScale(15, 1.2, 5.0, "95th percentile of latency as a multiple of the usual one"),
+    "waiting": ComponentScale(
+        10, 5.0, 30.0, "seconds for which the oldest open request, or every request, has had no response"
+    ),
+    "saturation": ComponentScale(10, 0.70, 1.0, "highest use of processor, memory and disk, as a share"),
+    "anomalies": ComponentScale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
+    "revert": ComponentScale(
+        5, 0.0, 1.0, "share of the faults ended in the last hour that could not be reverted at first, or at all"
+    ),
+}
+"""The scale of each component, by name. The weights add up to 100."""
+
+
+def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
+    """Return the health of `target`, or None if all of its measurements are unknown.
+
+    Args:
+        target: The name to put into the result.
+        measurements: The value of each component, or NaN if it is unknown.
+
+    Raises:
+        KeyError: A component does not exist.
+    """
+    values = {name: value for name, value in measurements.items() if not math.isnan(value)}
+    total_weight = sum(COMPONENT_SCALES[name].weight for name in values)
+    if not values:
+        return None
+    points = {name: COMPONENT_SCALES[name].points(value) for name, value in values.items()}
+    raw_losses = {
+        name: COMPONENT_SCALES[name].loss(value, COMPONENT_SCALES[name].weight / total_weight)
+        for name, value in values.items()
+    }
+    rescaling = 100.0 / max(100.0, sum(raw_losses.values()))  # Scale the losses down if they add up to more than 100.
+    losses = {name: round(100 * rescaling * loss) for name, loss in raw_losses.items()}
+    # Rounding the losses separately could push a score of 0 slightly below 0.
+    excess = max(0, sum(losses.values()) - MAX_SCORE_HUNDREDTHS)
+    if excess:
+        losses[max(losses, key=lambda name: losses[name])] -= excess
+    factors = [
+        HealthFactor(
+            name, values[name], points[name], COMPONENT_SCALES[name].weight / total_weight, -losses[name] / 100
+        )
+        for name in values
+    ]
+    return HealthScore(
+        target=target,
+        score=(MAX_SCORE_HUNDREDTHS - sum(losses.values())) / 100
+        if any(name in values for name in SERVICE_COMPONENTS)
+        else None,
+        factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
+        unknown=tuple(name for name in COMPONENT_SCALES if name not in values),
+    )
+
+
+_MAX_EXPLANATION_BYTES: Final = 120
+_MAX_EXPLAINED_FACTORS: Final = 3
+_WAITING_LATENCY_FACTOR: Final = 5.0
+"""An open request counts as waiting once it is older than this multiple of the usual latency."""
+
+
+class HealthReading(NamedTuple):
+    """A node's report of its health during one span."""
+
+    number: Count = 0
+    """The sequence number of the span. It restarts at 1 with the peer, and is 0 until the first span ends."""
+    score: Annotated[float, Meta(ge=0, le=100)] | None = None
+    """The score from 0 to 100, or None if it is unknown how well the node serves requests."""
+    explanation: Text = ""
+    """The factors that lower the score, or the reason why there is no score, as text for users."""
+
+
+@dataclass(slots=True)
+class _Span:
+    requests: int = 0
+    errors: int = 0
+    answered: int = 0
+    latencies: LogHistogram = field(default_factory=LogHistogram)
+    waiting: PendingRequests = field(default_factory=PendingRequests)
+    """The requests that were pending at the end of the span."""
+    fault_active: bool = False
+    """Whether a fault was active on the node, which would explain a low score."""
+
+    def add(self, other: RequestTotals | _Span) -> None:
+        """Add the traffic of the period that follows."""
+        self.requests += other.requests
+        self.errors += other.errors
+        self.answered += other.answered
+        self.latencies.merge(other.latencies)
+        self.waiting = other.waiting
+
+    @property
+    def has_requests(self) -> bool:
+        """Whether any request ended in the span, or was overdue at its end."""
+        return self.requests > 0 or self.waiting.oldest >= limits.LATE_REQUEST_SECONDS
+
+
+class HealthTracker:
+    """The recent spans of one node. The tracker has no clock: its caller ends each span."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._current = _Span()
+        self._closed: deque[_Span] = deque(maxlen=limits.MAX_HEALTH_SAMPLES)
+        self.reading = HealthReading()
+        """The report for the newest span that has ended."""
+
+    def add(self, traffic: RequestTotals) -> None:
+        """Add the traffic that the proxies relayed in one second."""
+        self._current.add(traffic)
+
+    def close_span(self, usual_ms: float, other_components: Mapping[str, float], *, fault_active: bool = False) -> None:
+        """End the current span, and update `reading` with its score.
+
+        Args:
+            usual_ms: The usual 95th percentile of latency, or NaN if unknown.
+            other_components: The components that the proxies do not measure. NaN or a missing key means unknown.
+            fault_active: Whether a fault was active on the node.
+        """
+        span = self._current
+        self._current = _Span()
+        span.fault_active = fault_active
+        self._closed.append(span)
+        health = compute_health(self._node, {**other_components, **self._service_components([span], usual_ms)})
+        if health is None or health.score is None:
+            self.reading = HealthReading(self.reading.number + 1, None, "no request came through its proxies")
+        else:
+            self.reading = HealthReading(self.reading.number + 1, health.score, _explain_score(health))
+
+    def score(self, usual_ms: float, other_components: Mapping[str, float]) -> HealthScore | None:
+        """Return the health over all retained spans, or None if nothing is known.
+
+        If no request has succeeded in the last two or more spans with requests, only those spans count, because earlier
+        successes are out of date.
+        """
+        failing = self._trailing_spans(lambda span: span.requests == span.errors)
+        spans = failing if sum(span.has_requests for span in failing) > 1 else self._closed
+        return compute_health(self._node, {**other_components, **self._service_components(spans, usual_ms)})
+
+    def without_faults(self) -> HealthTracker:
+        """Return a tracker with only those spans in which no fault was active on the node."""
+        tracker = HealthTracker(self._node)
+        tracker._closed.extend(span for span in self._closed if not span.fault_active)
+        return tracker
+
+    def _trailing_spans(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
+        """Return the latest consecutive spans that satisfy `predicate`, newest first.
+
+        Spans without requests are trimmed from the old end.
+        """
+        spans = list(takewhile(predicate, reversed(self._closed)))
+        while spans and not spans[-1].has_requests:
+            spans.pop()
+        return spans
+
+    def _service_components(self, spans: Iterable[_Span], usual_ms: float) -> dict[str, float]:
+        """Return the traffic-based components of the score over `spans`, with NaN for unknown values.
+
+        The waiting time always comes from the newest spans, whichever `spans` are given.
+        """
+        total = _Span()
+        for span in spans:
+            total.add(span)
+        oldest = self._closed[-1].waiting.oldest if self._closed else 0.0
+        if oldest * 1000 <= _WAITING_LATENCY_FACTOR * usual_ms:
+            oldest = 0.0  # The service is slow, but it still answers.
+        if not total.requests and oldest < limits.LATE_REQUEST_SECONDS:
+            return dict.fromkeys((*SERVICE_COMPONENTS, "waiting"), math.nan)
+        unanswered_seconds = limits.HEALTH_SAMPLE_SECONDS * len(self._trailing_spans(lambda span: not span.answered))
+        return {
+            # If a request is waiting and none has ended, the service hangs.
+            "availability": total.answered / total.requests if total.requests else 0.0,
+            "errors": total.errors / total.requests if total.requests else math.nan,
+            "latency": total.latencies.quantile(0.95) / usual_ms if usual_ms > 0 else math.nan,
+            "waiting": max(oldest, unanswered_seconds),
+        }
+
+
+def _explain_score(health: HealthScore) -> str:
+    descriptions = [
+        f"{factor.component} {factor.impact:+.2f}"
+        for factor in health.factors[:_MAX_EXPLAINED_FACTORS]
+        if factor.impact
+    ]
+    return clip(", ".join(descriptions), _MAX_EXPLANATION_BYTES)

@@ -1,0 +1,67 @@
+"""Counts, failures and latencies of the commands and queries sent to databases and brokers, by proxy and name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+from typing import Annotated, Final, NamedTuple
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
+from raftchaos.model.api.faults import OperationView
+
+OTHER_OPERATIONS: Final = "other"
+"""The proxy and name under which operations beyond the limit of distinct names are counted."""
+
+_Count = Annotated[int, Meta(ge=0, le=MAX_COUNT)]
+_Name = Annotated[str, Meta(max_length=limits.MAX_EVENT_NAME_LENGTH)]
+
+
+class Operation(NamedTuple):
+    """The statistics of all commands or queries with the same name on one proxy."""
+
+    proxy: _Name
+    name: _Name
+    """The name without any argument values, such as `GET` or `update orders`."""
+    requests: _Count
+    failed: _Count
+    """The requests that got an error or no response."""
+    latencies: LogHistogram
+    """The latencies of the answered requests, in milliseconds."""
+
+    def view(self) -> OperationView:
+        """Return the API representation, with the p50, p95 and p99 latencies."""
+        percentiles = (
+            round(self.latencies.quantile(q), 3) if self.latencies.counts else None for q in (0.5, 0.95, 0.99)
+        )
+        return OperationView(self.proxy, self.name, self.requests, self.failed, *percentiles)
+
+
+Operations = Annotated[list[Operation], Meta(max_length=limits.MAX_OPERATION_NAMES + 1)]
+
+
+def merge_operations(*sources: Iterable[Operation]) -> list[Operation]:
+    """Add up the operations that have the same proxy and name, without modifying the inputs.
+
+    The first `limits.OPERATIONS` names stay distinct, and later ones are counted as OTHER_OPERATIONS. A running total
+    therefore keeps its names if it is passed first.
+    """
+    sums: dict[tuple[str, str], Operation] = {}
+    overflow_key = OTHER_OPERATIONS, OTHER_OPERATIONS
+    for operation in chain.from_iterable(sources):
+        key = operation.proxy, operation.name
+        if key not in sums and len(sums) - (overflow_key in sums) >= limits.MAX_OPERATION_NAMES:
+            key = overflow_key
+        total = sums.get(key) or Operation(*key, 0, 0, LogHistogram())
+        total.latencies.merge(operation.latencies)
+        sums[key] = Operation(
+            *key, total.requests + operation.requests, total.failed + operation.failed, total.latencies
+        )
+    return list(sums.values())
+
+
+def sort_by_requests(operations: Iterable[Operation]) -> list[Operation]:
+    """Return the operations in descending order of their number of requests."""
+    return sorted(operations, key=lambda operation: (-operation.requests, operation.proxy, operation.name))

@@ -1,0 +1,49 @@
+"""Percentiles of a probe's response times before, during and after the faults."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from raftchaos.core.stats.active_intervals import Interval, merge_intervals
+from raftchaos.model.judged import ResponseTimePercentiles
+from raftchaos.model.runs import Run
+
+_BEFORE: Final = 0
+_DURING: Final = 1
+_AFTER: Final = 2
+
+
+def response_times(took: Iterable[tuple[int, int]], runs: Iterable[Run]) -> tuple[ResponseTimePercentiles | None, ...]:
+    """Return the percentiles of the response times before, during and after the faults, in that order.
+
+    Requests that were sent between two faults belong to none of the three phases.
+
+    Args:
+        took: The start time and the latency of each request, both in milliseconds.
+        runs: The runs that injected the faults.
+    """
+    intervals = merge_intervals((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
+    latencies_by_phase: tuple[list[int], ...] = [], [], []
+    for at_ms, latency_ms in took:
+        phase = _phase_at(at_ms, intervals)
+        if phase is not None:
+            latencies_by_phase[phase].append(latency_ms)
+    return tuple(_percentiles(sorted(latencies)) for latencies in latencies_by_phase)
+
+
+def _phase_at(at_ms: int, fault_intervals: Sequence[Interval]) -> int | None:
+    if not fault_intervals or at_ms < fault_intervals[0][0]:
+        return _BEFORE
+    if at_ms >= fault_intervals[-1][1]:
+        return _AFTER
+    return _DURING if any(on_ms <= at_ms < off_ms for on_ms, off_ms in fault_intervals) else None
+
+
+def _percentiles(sorted_latencies: Sequence[int]) -> ResponseTimePercentiles | None:
+    """Return the nearest-rank p50, p95 and p99, or None for a probe that takes no time, such as a health probe."""
+    if not sorted_latencies or not sorted_latencies[-1]:
+        return None
+    ranks = (math.ceil(len(sorted_latencies) * percent / 100) for percent in (50, 95, 99))
+    return ResponseTimePercentiles(*(sorted_latencies[rank - 1] for rank in ranks))

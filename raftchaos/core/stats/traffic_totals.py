@@ -1,0 +1,52 @@
+"""Totals of the traffic that the data plane has relayed since it started, exported as metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Self
+
+import msgspec
+from msgspec import Struct, field
+
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.operations import Operations
+
+PROTOCOLS: Final = ("http", "tls", "http2", "websocket", "tcp")
+BROKEN: Final = "broken"
+STATUSES: Final = ("1xx", "2xx", "3xx", "4xx", "5xx", BROKEN)
+
+
+def status_class(status: int) -> str:
+    """Return the class of an HTTP status, such as "2xx", or BROKEN for 0 and invalid statuses."""
+    index = status // 100 - 1
+    return STATUSES[index] if 0 <= index < len(STATUSES) - 1 else BROKEN
+
+
+class TrafficTotals(Struct):
+    """Cumulative traffic counters. Only `oldest` can decrease. Latencies are in milliseconds."""
+
+    requests: dict[str, int] = field(default_factory=lambda: dict.fromkeys(STATUSES, 0))
+    """The number of HTTP requests, by status class."""
+    protocols: dict[str, int] = field(default_factory=lambda: dict.fromkeys(PROTOCOLS, 0))
+    """The number of requests for HTTP, and of connections for every other protocol."""
+    affected: dict[str, int] = field(default_factory=dict)
+    """The number of HTTP requests that a fault affected, for up to `limits.ENDPOINT_SERIES` endpoints plus OTHER."""
+    rate_limited: int = 0
+    oldest: float = 0.0
+    """The age in seconds of the oldest unanswered request at the last full second, or 0 if there is none."""
+    observed: LogHistogram = field(default_factory=LogHistogram)
+    """The latencies of requests."""
+    injected: LogHistogram = field(default_factory=LogHistogram)
+    """The delays that faults added."""
+    operations: Operations = field(default_factory=list)
+    """Statistics of commands and queries, by proxy and name."""
+
+    def to_builtins(self) -> dict[str, Any]:
+        """Convert the totals to built-in types, to send them to another process."""
+        fields: dict[str, Any] = msgspec.to_builtins(self, enc_hook=LogHistogram.pack)
+        return fields
+
+    @classmethod
+    def from_builtins(cls, data: Mapping[str, Any]) -> Self:
+        """Rebuild the totals from the result of `to_builtins`."""
+        return msgspec.convert(data, cls, dec_hook=LogHistogram.decode_hook)
