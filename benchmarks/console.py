@@ -26,7 +26,7 @@ from raftchaos.api import ApiServer
 from raftchaos.api.callers import ListenerPolicy
 from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
-from raftchaos.model.loading import parse_submission
+from raftchaos.model.loader import parse_submission
 from tests.support.fakes.fake_peer import FakePeer, SharedLog, TaskDriver
 from tests.support.processes.browser_driver import Browser, chromium
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TrialToken
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.weak_spots import Candidate, Exploration
+from raftchaos.model.explore.findings import Candidate, Exploration
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Send
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine

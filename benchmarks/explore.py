@@ -29,7 +29,7 @@ from raftchaos.core.explore.messages import Assignment, EndpointAssignment, Tria
 from raftchaos.core.explore.request_rates import allocate_shares, trials_per_assignment
 from raftchaos.core.explore.rng import SeededRandom
 from raftchaos.core.explore.trial_tracker import TrialTracker
-from raftchaos.model.weak_spots import MAX_TOLERATED_FAILURE_SHARE, Exploration, FaultSet, FaultSetState
+from raftchaos.model.explore.findings import MAX_TOLERATED_FAILURE_SHARE, Exploration, FaultSet, FaultSetState
 from tests.support.exploration.null_scenarios import reports_false_tolerance, reports_false_weak_spot
 from tests.support.exploration.search_driver import SearchDriver
 from tests.support.exploration.simulated_services import SimulatedShop, random_shop

@@ -31,7 +31,7 @@ import psutil
 
 from benchmarks.report import machine, show, table
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.__main__ import _enter_sandbox
 from raftchaos.probes.asking import ProbeAccess, ProbePolicy
 from raftchaos.probes.broker import BrokeredEventLoop

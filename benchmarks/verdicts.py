@@ -23,7 +23,7 @@ from benchmarks.report import machine, show, table
 from raftchaos.core.evaluation.sequential_test import ALPHA, DEFAULT_HICCUP_SECONDS
 from raftchaos.core.evaluation.slo import objectives_for
 from raftchaos.core.evaluation.window_stats import Measurement
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 
 Array = NDArray[np.float64]
 PROMISE = 0.01

@@ -166,6 +166,6 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
 
 
 def _format_verdict(shop: str, task: TaskView) -> str:
-    from raftchaos.model.explained import explain_verdict
+    from raftchaos.model.explanations import explain_verdict
 
     return f"\n[bold]{shop}[/]\n{colorize(task.verdict)}: {escape(explain_verdict(task))}\n"

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Protocol
 
 from raftchaos.cli.output import can_redraw, colorize, escape, raw_stream
 from raftchaos.cli.task_view import current_activity, is_uneventful_exploration, runs_of
-from raftchaos.model.explained import explain_run_reason
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -12,8 +12,8 @@ from raftchaos import limits
 from raftchaos.cli.output import escape, format_duration, print_note, table
 from raftchaos.cli.task_view import conditions_part, disarmed_part, mode_suffix, pods_part, search_parts
 from raftchaos.cli.waiting import submit_and_wait
-from raftchaos.model.explained import explain_verdict
-from raftchaos.model.proxy_faults import EXPLORE
+from raftchaos.model.explanations import explain_verdict
+from raftchaos.model.faults.proxy import EXPLORE
 from raftchaos.report.words import format_fault
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from raftchaos.client import Client
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
-    from raftchaos.model.loading import Document
+    from raftchaos.model.loader import Document
 
 ANY_NODE = "*"
 """The node name of a run that goes to the first node that asks for it."""

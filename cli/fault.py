@@ -19,7 +19,7 @@ from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused,
 from raftchaos.files import absolute_path
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.faults import ObservedFault
-from raftchaos.model.runs import TOUCHED_COUNTER
+from raftchaos.model.state.runs import TOUCHED_COUNTER
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -51,8 +51,8 @@ def types(name: str | None, output: str) -> None:
     """
     from raftchaos.cli.fault_types import list_types, show_type
     from raftchaos.faults.plugins import packages
-    from raftchaos.model.faults import FAULTS
-    from raftchaos.model.problems import spelling_hint
+    from raftchaos.model.faults.catalog import FAULTS
+    from raftchaos.model.schema.errors import spelling_hint
 
     packages.load()
     if name is None:

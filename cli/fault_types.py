@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from raftchaos.cli.output import escape, format_value, show, table
 from raftchaos.faults.runtime import capabilities
-from raftchaos.model.described import fault_type_to_dict, sort_by_symptom
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.model.catalog_text import fault_type_to_dict, sort_by_symptom
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.records.record import to_plain
 
 

@@ -24,7 +24,7 @@ from raftchaos.report import format_for_path, render_reports
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
-    from raftchaos.model.loading import Document
+    from raftchaos.model.loader import Document
 
 DOCUMENT_SUFFIXES = (".yaml", ".yml", ".json")
 _API_GROUP_MARKER = b"raftchaos.io/"
@@ -59,8 +59,8 @@ def read_documents(
         UsageError: Files cannot be read (all are named), or a setting matches no variable.
         InvalidDocument: The documents are invalid. It lists the problems of all files.
     """
-    from raftchaos.model.loading import load_files
-    from raftchaos.model.variables import VariableOverrides
+    from raftchaos.model.loader import load_files
+    from raftchaos.model.spec.variables import VariableOverrides
 
     readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
     inputs = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
@@ -76,7 +76,7 @@ def read_documents(
         documents = load_files(texts, inputs)
     variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
     for name in inputs.settings.keys() - variable_names:
-        from raftchaos.model.problems import spelling_hint
+        from raftchaos.model.schema.errors import spelling_hint
 
         raise UsageError(
             f"found --set {name}, but the files define no such variable", hint=spelling_hint(name, variable_names)
@@ -127,14 +127,14 @@ def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
 
 def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
     """Return the scenarios and other experiments among `documents` that the steps of `orchestration` refer to."""
-    from raftchaos.model.checking import referenced_documents
+    from raftchaos.model.validation.document import referenced_documents
 
     return [dict(document.data) for document in referenced_documents(orchestration, documents)]
 
 
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
     """Return the documents that are experiments to run."""
-    from raftchaos.model.checking import top_level_experiments
+    from raftchaos.model.validation.document import top_level_experiments
 
     return top_level_experiments(documents)
 

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from raftchaos.cli.files import check_report, scenarios_of, write_reports
 from raftchaos.cli.output import colorize, escape, table
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.explained import explain_verdict
+from raftchaos.model.explanations import explain_verdict
 
 if TYPE_CHECKING:
     from raftchaos.cli.output import TableContent
     from raftchaos.client import Client
     from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.tasks import TaskView
-    from raftchaos.model.loading import Document
+    from raftchaos.model.loader import Document
 
 _JUNIT_SUFFIX: Final = ".xml"
 """The suffix of the only report format that can hold several experiments."""

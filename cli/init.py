@@ -167,7 +167,7 @@ def _validate_and_probe(texts: Mapping[Path, str], proxies: Iterable[PlannedProx
         InvalidDocument: `raftchaos validate` would reject an experiment.
     """
     from raftchaos.first_steps.service import check_readiness
-    from raftchaos.model.loading import load_files, resolve
+    from raftchaos.model.loader import load_files, resolve
 
     resolved = resolve(load_files((str(file), text) for file, text in texts.items()))
     return asyncio.run(check_readiness(resolved[0].steady_state[0], [proxy.upstream for proxy in proxies]))

@@ -126,7 +126,7 @@ class LazyGroup(click.Group):
 
 def _unknown_command_hint(word: str) -> Hint:
     """Suggest a command for `word`: a synonym, a subcommand typed without its group, or a similar spelling."""
-    from raftchaos.model.problems import spelling_hint
+    from raftchaos.model.schema.errors import spelling_hint
 
     if word in COMMAND_SYNONYMS:
         return COMMAND_SYNONYMS[word]

@@ -14,8 +14,8 @@ from raftchaos.address import describe_address_change
 from raftchaos.cli.output import sanitize
 from raftchaos.cli.unused import unused_proxy_warnings
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.runs import TOUCHED_COUNTER
-from raftchaos.model.statuses import ReasonCategory, Verdict
+from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.statuses import ReasonCategory, Verdict
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

@@ -91,7 +91,7 @@ async def _proxy_names(client: Client) -> list[str]:
 
 def complete_fault_type(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     """Complete the name of a fault type, without calling a peer."""
-    from raftchaos.model.faults import FAULTS
+    from raftchaos.model.faults.catalog import FAULTS
 
     return [name for name in FAULTS if name.startswith(incomplete)]
 

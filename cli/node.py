@@ -120,7 +120,7 @@ def remove(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos node remove node-2
     """
-    from raftchaos.model.nodes import NodeStatus
+    from raftchaos.model.state.nodes import NodeStatus
 
     async def remove_node(client: Client) -> bool:
         had_failed = (await client.node(name)).status is NodeStatus.FAILED

@@ -98,7 +98,7 @@ def run_command(
     from raftchaos.client import Client
     from raftchaos.kubernetes import SERVICE_ACCOUNT
     from raftchaos.logs import set_up
-    from raftchaos.model.names import SYSTEM_NAMESPACES
+    from raftchaos.model.schema.names import SYSTEM_NAMESPACES
     from raftchaos.operator.bounds import OperatorPolicy
     from raftchaos.operator.main import OperatorSettings, run_operator
 

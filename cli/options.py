@@ -37,7 +37,7 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve the subcommand, raising `UsageError` with a spelling hint if it does not exist."""
         if args and not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
-            from raftchaos.model.problems import spelling_hint  # Imported late, so that commands start faster.
+            from raftchaos.model.schema.errors import spelling_hint  # Imported late, so that commands start faster.
 
             raise UsageError(f"there is no command {args[0]!r}", hint=spelling_hint(args[0], self.commands))
         return super().resolve_command(ctx, args)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.schedules import ScheduleView
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
-    from raftchaos.model.loading import Document
+    from raftchaos.model.loader import Document
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 """Exit codes from best to worst: passed, no verdict, failed, not reverted. The worst of several tasks counts."""
@@ -159,8 +159,8 @@ def _print_exploration_costs(documents: Sequence[Document]) -> None:
     """Print the cost of each exploration that affects all requests, before anything is submitted."""
     if not any(document.data["spec"].get("explore") for document in documents):
         return
-    from raftchaos.model.loading import resolve
-    from raftchaos.model.one_by_one import describe_exploration_cost
+    from raftchaos.model.explore.sequential import describe_exploration_cost
+    from raftchaos.model.loader import resolve
 
     for cost in filter(None, map(describe_exploration_cost, resolve(documents))):
         print_note(f"note: {cost}")

@@ -51,7 +51,7 @@ def show_scenario(name: str, output: str) -> None:
     if text is None:
         raise NotFound(f"there is no scenario {name!r}", hint="`raftchaos scenario list` shows all")
     if output == "json":
-        from raftchaos.model.loading import load_documents
+        from raftchaos.model.loader import load_documents
 
         show(output, [document.data for document in load_documents(text, name)])
     else:

@@ -11,7 +11,7 @@ from raftchaos.cli.names import complete_schedule
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.output import colorize, escape, format_local, show, table
 from raftchaos.cli.task_view import task_parts
-from raftchaos.model.statuses import ConcurrencyPolicy
+from raftchaos.model.state.statuses import ConcurrencyPolicy
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -10,10 +10,16 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.output import colorize, escape, format_age, table
-from raftchaos.model.explained import explain_run_reason, explain_task, explain_verdict
-from raftchaos.model.runs import TOUCHED_COUNTER
-from raftchaos.model.statuses import FINAL_TASK_STATUSES, SEARCH_ENDED, InterruptReason, TaskStatus, Verdict, exit_code
-from raftchaos.model.weaknesses import typical_causes
+from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, typical_causes
+from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.statuses import (
+    FINAL_TASK_STATUSES,
+    SEARCH_ENDED,
+    InterruptReason,
+    TaskStatus,
+    Verdict,
+    exit_code,
+)
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

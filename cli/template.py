@@ -33,7 +33,7 @@ def command(name: str | None, list_: bool, output: str) -> None:
         return
     text = template(name) if name else template()
     if output == "json":
-        from raftchaos.model.loading import load_documents
+        from raftchaos.model.loader import load_documents
 
         documents = load_documents(text, "template")
         show(output, [document.data for document in documents] if len(documents) > 1 else documents[0].data)

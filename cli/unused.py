@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from raftchaos.address import describe_address_change
 from raftchaos.cli.output import print_note, sanitize
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.proxy_faults import PROXY_FAULTS
+from raftchaos.model.faults.proxy import PROXY_FAULTS
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

@@ -25,8 +25,8 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> 
     Example:
       raftchaos validate experiment.yaml scenarios.yaml
     """
-    from raftchaos.model.loading import resolve
-    from raftchaos.model.one_by_one import describe_exploration_cost
+    from raftchaos.model.explore.sequential import describe_exploration_cost
+    from raftchaos.model.loader import resolve
 
     documents = read_documents(files, settings, environment=False)
     exploration_costs = [escape(cost) for cost in map(describe_exploration_cost, resolve(documents)) if cost]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raftchaos.cli.output import print_note, quoted_command
 from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable
-from raftchaos.model.statuses import InterruptReason
+from raftchaos.model.state.statuses import InterruptReason
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

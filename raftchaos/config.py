@@ -38,8 +38,8 @@ from raftchaos.hints import InspectWith
 
 if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings
-    from raftchaos.model.problems import Origin, Problems
-    from raftchaos.model.violations import Violation
+    from raftchaos.model.schema.errors import Origin, Problems
+    from raftchaos.model.schema.violations import Violation
 
 _OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
 # Certificates are renewed after half of their lifetime, so a cluster can be down for three days.
@@ -256,9 +256,9 @@ def read_config(path: Path) -> dict[str, Any]:
         UsageError: The file cannot be read.
         InvalidDocument: The content is invalid. The error lists every problem with its line.
     """
-    from raftchaos.model.problems import Problems
-    from raftchaos.model.violations import WrongType
-    from raftchaos.model.yaml_text import read_yaml
+    from raftchaos.model.schema.errors import Problems
+    from raftchaos.model.schema.violations import WrongType
+    from raftchaos.model.schema.yaml_loader import read_yaml
 
     problems = Problems()
     documents = read_yaml(read_text(path), str(path), problems)
@@ -289,8 +289,8 @@ def _raise_config_problems(problems: Problems) -> None:
 
 def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> None:
     from raftchaos.model.notifiers import check_notifiers
-    from raftchaos.model.problems import format_value
-    from raftchaos.model.violations import UnknownField, WrongType
+    from raftchaos.model.schema.errors import format_value
+    from raftchaos.model.schema.violations import UnknownField, WrongType
 
     for key, value in data.items():
         if key not in SETTING_KEYS:
@@ -314,9 +314,9 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
 
 
 def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
-    from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
-    from raftchaos.model.problems import format_value
-    from raftchaos.model.violations import DuplicateName, InvalidValue, UnknownField, WrongType
+    from raftchaos.model.schema.errors import format_value
+    from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
+    from raftchaos.model.schema.violations import DuplicateName, InvalidValue, UnknownField, WrongType
 
     required_keys = "name", "listen", "upstream"
     if not isinstance(value, list):
@@ -348,7 +348,7 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
 
 
 def _validate_address(key: str, text: str) -> Violation | None:
-    from raftchaos.model.violations import InvalidValue
+    from raftchaos.model.schema.violations import InvalidValue
 
     try:
         if key == "upstream":
@@ -364,7 +364,7 @@ def _validate_address(key: str, text: str) -> Violation | None:
 
 def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:
     """Parse labels from a mapping or from a list of `KEY=VALUE` strings."""
-    from raftchaos.model.names import LABEL_RULE, is_label
+    from raftchaos.model.schema.names import LABEL_RULE, is_label
 
     if isinstance(labels, Mapping):
         pairs = list(labels.items())
@@ -386,7 +386,7 @@ def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> di
 
 def check_name(name: str, flag: str) -> None:
     """Raise `UsageError` if a name is not valid for a peer or an environment."""
-    from raftchaos.model.names import NAME_RULE, is_name
+    from raftchaos.model.schema.names import NAME_RULE, is_name
 
     if not is_name(name):
         raise UsageError(f"found {name!r} for {flag}, expected {NAME_RULE}", hint="for example --name node-1")

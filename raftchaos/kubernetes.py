@@ -19,7 +19,7 @@ from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import ApiServerFailed, UsageError
 
 if TYPE_CHECKING:
-    from raftchaos.model.mandate import Impersonation
+    from raftchaos.model.state.impersonation import Impersonation
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """The directory with a pod's credentials: `token`, which Kubernetes rotates, and `ca.crt`."""

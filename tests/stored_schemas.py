@@ -40,7 +40,7 @@ from raftchaos.faults.journal import plan
 from raftchaos.faults.journal import records as journal_records
 from raftchaos.model import probes
 from raftchaos.model.api.access import AuditLine
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.records import formats, sealed
 
 PINS = Path(__file__).parent / "data" / "schemas"

@@ -5,21 +5,21 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.model.assertions import Assertion
-from raftchaos.model.described import render_field_table
-from raftchaos.model.documents import Metadata, OrchestrationSpec, ScenarioSpec
-from raftchaos.model.explore_document import Explore, ExploreFault
-from raftchaos.model.hooks import Hook
-from raftchaos.model.ledger import WriteAuditSpec
-from raftchaos.model.load_document import Load
-from raftchaos.model.part import SpecModel, document_fields
-from raftchaos.model.proxy_faults.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES
-from raftchaos.model.rollouts import Rollout
-from raftchaos.model.safety import Safety
-from raftchaos.model.schedule_document import ScheduleSpec
-from raftchaos.model.steps import ScenarioFault, Step
-from raftchaos.model.strengths import Ramp, StrengthSearch
-from raftchaos.model.targets import TargetNodes, TargetPods, TargetService
+from raftchaos.model.catalog_text import render_field_table
+from raftchaos.model.explore.spec import Explore, ExploreFault
+from raftchaos.model.faults.proxy.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES
+from raftchaos.model.schema.base import SpecModel, document_fields
+from raftchaos.model.spec.assertions import Assertion
+from raftchaos.model.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
+from raftchaos.model.spec.hooks import Hook
+from raftchaos.model.spec.load import Load
+from raftchaos.model.spec.ramp import Ramp, StrengthSearch
+from raftchaos.model.spec.rollouts import Rollout
+from raftchaos.model.spec.safety import Safety
+from raftchaos.model.spec.schedule import ScheduleSpec
+from raftchaos.model.spec.steps import ScenarioFault, Step
+from raftchaos.model.spec.targets import TargetNodes, TargetPods, TargetService
+from raftchaos.model.spec.write_audit import WriteAuditSpec
 
 _HEAD: Final = """# Experiments
 

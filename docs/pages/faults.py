@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS
-from raftchaos.model.described import render_catalog_page
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.model.catalog_text import render_catalog_page
+from raftchaos.model.faults.catalog import FAULTS
 
 
 def faults_page() -> str:

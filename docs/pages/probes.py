@@ -6,11 +6,11 @@ from typing import Any, Final
 
 import yaml
 
-from raftchaos.model.described import render_field_table
-from raftchaos.model.part import SpecModel, document_fields, document_keys, find_nested_model
+from raftchaos.model.catalog_text import render_field_table
 from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.probes.base import WebParameters
-from raftchaos.model.steady_state import Probe
+from raftchaos.model.schema.base import SpecModel, document_fields, document_keys, find_nested_model
+from raftchaos.model.spec.steady_state import Probe
 from raftchaos.model.templates import template
 
 _AS_IS: Final[dict[str, Any]] = {"sort_keys": False, "width": 1000, "allow_unicode": True}

@@ -20,8 +20,8 @@ from raftchaos.core.fsm.progress import ASSIGNED_MODES
 from raftchaos.core.fsm.results import clip, join_names
 from raftchaos.core.ports.components import DryRunDetails, RunExecutor
 from raftchaos.errors import RaftchaosError, Refused
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.resolved import ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
 from raftchaos.records.record import PeerMessage, Text, pack, unpack
 
 _MAX_PENDING_REQUESTS: Final = 64  # Requests from other peers that wait for an answer.

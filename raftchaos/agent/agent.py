@@ -27,9 +27,9 @@ from raftchaos.core.planning.blast_radius import fault_keys
 from raftchaos.core.ports.components import Lease, RevertResult, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.resolved import ResolvedStep
-from raftchaos.model.runs import TOUCHED_COUNTER, RunId, RunStatus
-from raftchaos.model.statuses import InterruptReason
+from raftchaos.model.state.resolved import ResolvedStep
+from raftchaos.model.state.runs import TOUCHED_COUNTER, RunId, RunStatus
+from raftchaos.model.state.statuses import InterruptReason
 
 _TICK_SECONDS: Final = 0.25  # The longest pause between two iterations while there are runs.
 _REQUEST_RETRY_SECONDS: Final = 1.0  # The delay before a refused run is requested again.

@@ -14,9 +14,9 @@ from typing import Final
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
 from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
-from raftchaos.model.probe_failures import UnexplainedAnomaly
-from raftchaos.model.resolved import AssertionKind
-from raftchaos.model.tasks import Task
+from raftchaos.model.probes.failures import UnexplainedAnomaly
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.tasks import Task
 
 _SECONDS_PER_MINUTE: Final = 60
 

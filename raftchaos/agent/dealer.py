@@ -21,7 +21,7 @@ from raftchaos.core.explore.participants import may_assign_trials
 from raftchaos.core.explore.retention import MIN_WRITE_INTERVAL_SECONDS, is_write_due
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import EndSearch, LeaderCommand, RecordFindings, encode
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.tasks import Task
 
 _POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
 _MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1

@@ -17,9 +17,9 @@ from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.fsm.commands import HookCalled
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.probe_failures import ProbeFailure
-from raftchaos.model.resolved import ResolvedProbe, SourcePolicy
-from raftchaos.model.tasks import Task
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.resolved import ResolvedProbe, SourcePolicy
+from raftchaos.model.state.tasks import Task
 
 ID_HEADER: Final = "Raftchaos-Id"
 _MAX_ATTEMPTS: Final = 3

@@ -19,7 +19,7 @@ from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, T
 from raftchaos.errors import UsageError
 from raftchaos.identity.tls_services import check_upstream_tls_files
 from raftchaos.identity.tls_termination import check_certificate
-from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
+from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
 
 _LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
 """Hosts that a client or listener on this machine treats as 127.0.0.1."""

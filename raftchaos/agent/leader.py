@@ -22,7 +22,7 @@ from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict,
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.ports.components import ReplicaStatus
 from raftchaos.errors import NoQuorum
-from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.state.nodes import NodeStatus
 
 _ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
 _MIN_ROUND_INTERVAL_SECONDS: Final = 0.1  # For large clusters, because a round costs more than a ping.

@@ -32,7 +32,7 @@ from raftchaos.errors import (
     error_from_code,
 )
 from raftchaos.model.api.cluster import JoinBody, Quorum
-from raftchaos.model.roles import Role
+from raftchaos.model.state.roles import Role
 from raftchaos.records.record import PeerMessage
 
 _PROMOTION_TIMEOUT_SECONDS: Final = 5.0  # Short, because an observer has most of the log and other changes must wait.

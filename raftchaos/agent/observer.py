@@ -30,11 +30,11 @@ from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.traffic_bucket import BucketArrivals
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.probe_failures import HealthScoreTooLow, HealthScoreUnavailable, MeasurementFailure, ProbeFailure
 from raftchaos.model.probes import health, traffic
-from raftchaos.model.resolved import AssertionKind, ResolvedLoad, ResolvedProbe
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.probes.failures import HealthScoreTooLow, HealthScoreUnavailable, MeasurementFailure, ProbeFailure
+from raftchaos.model.state.resolved import AssertionKind, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain
 
 _MAX_BUFFERED_SAMPLES: Final = 20_000  # The oldest are dropped, so a new leader evaluates only the last hours.

@@ -12,8 +12,8 @@ from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.fsm.commands import ReplacePods
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.statuses import TaskStatus
 
 _MIN_LOOKUP_INTERVAL_SECONDS: Final = 1.0  # Limits the rate of requests to Kubernetes.
 _REPLACEMENT_TIMEOUT_SECONDS: Final = 60.0

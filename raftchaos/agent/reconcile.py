@@ -17,9 +17,9 @@ from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import fault_keys
-from raftchaos.model.nodes import Node
-from raftchaos.model.runs import ANY_NODE, Effect, Run, RunId, RunStatus
-from raftchaos.model.statuses import InterruptReason, TaskStatus
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.runs import ANY_NODE, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import InterruptReason, TaskStatus
 
 Effects = tuple[Effect, ...]
 

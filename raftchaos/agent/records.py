@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from raftchaos.model.runs import Effect, RunId, RunStatus
+from raftchaos.model.state.runs import Effect, RunId, RunStatus
 
 EXPIRED_EPOCH = -1
 """The lease epoch of a grant that may no longer be injected."""

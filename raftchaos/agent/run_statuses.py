@@ -10,7 +10,7 @@ from raftchaos import limits
 from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.fsm.commands import Command, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
-from raftchaos.model.runs import RunId
+from raftchaos.model.state.runs import RunId
 
 log = logging.getLogger(__name__)
 

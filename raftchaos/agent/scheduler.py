@@ -11,9 +11,9 @@ from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.fsm.commands import FireSchedule
 from raftchaos.core.fsm.log_clock import MAX_DRIFT_SECONDS
 from raftchaos.errors import ApiServerFailed, RaftchaosError
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.schedules import Schedule, ScheduleTiming
-from raftchaos.model.timetable import latest_due_ms, next_due_ms
+from raftchaos.model.cron import latest_due_ms, next_due_ms
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 
 _MIN_SLEEP_SECONDS: Final = 1.0
 _MAX_SLEEP_SECONDS: Final = 60.0  # Bounded because the wall clock may be changed.

@@ -12,7 +12,7 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.api_backend import raise_for_result
 from raftchaos.core.ports.components import ProposalResult, ReplicatedLog
 from raftchaos.core.stats.counters import Meter
-from raftchaos.model.nodes import Node
+from raftchaos.model.state.nodes import Node
 
 
 class PeerContext:

@@ -15,7 +15,7 @@ from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.runs import RunId, RunStatus
+from raftchaos.model.state.runs import RunId, RunStatus
 from raftchaos.records.record import Count, PeerMessage
 
 _REPORT_INTERVAL_SECONDS: Final = 0.25

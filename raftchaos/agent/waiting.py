@@ -10,7 +10,7 @@ from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import BlastRadius
-from raftchaos.model.runs import RunId
+from raftchaos.model.state.runs import RunId
 
 
 @dataclass(slots=True)

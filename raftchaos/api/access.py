@@ -28,7 +28,7 @@ from raftchaos.model.api.access import (
     Tokens,
     TokenView,
 )
-from raftchaos.model.api.parts import EmptyBody
+from raftchaos.model.api.base import EmptyBody
 
 _DEFAULT_TOKEN_LIFETIME_SECONDS: Final = 90 * 24 * 3600.0
 

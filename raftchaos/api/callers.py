@@ -31,7 +31,7 @@ from raftchaos.errors import Forbidden, TooManyFailures, Unauthenticated
 from raftchaos.http_server.shares import CpuBudget
 from raftchaos.identity.subjects import PEER, peer_mismatch, subject_of
 from raftchaos.identity.tokens import parse_api_token, verify_secret
-from raftchaos.model.roles import Role
+from raftchaos.model.state.roles import Role
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

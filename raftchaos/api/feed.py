@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator
 
 from raftchaos.core.fsm.events import EventLog
 from raftchaos.core.ports.api_backend import EventGap, EventId
-from raftchaos.model.events import Event
+from raftchaos.model.state.events import Event
 
 
 class EventFeed:

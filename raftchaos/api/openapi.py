@@ -12,8 +12,8 @@ from raftchaos._version import VERSION
 from raftchaos.api.route import Route
 from raftchaos.errors import error_classes_by_code
 from raftchaos.hints import HINT_CLASSES
-from raftchaos.model.documents import DOCUMENT_KINDS
-from raftchaos.model.schemas import schema_of
+from raftchaos.model.schema.json_schema import schema_of
+from raftchaos.model.spec.documents import DOCUMENT_KINDS
 
 Json = dict[str, Any]
 

@@ -37,11 +37,11 @@ from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.hints import RunCommand
 from raftchaos.http_server.shares import WORKER_THREAD_BUDGET
 from raftchaos.model.api.analytics import Anomalies, Anomaly
-from raftchaos.model.api.parts import MissingNode
+from raftchaos.model.api.base import MissingNode
 from raftchaos.model.api.report import ReportedNode, TaskReport
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.explained import explain_verdict
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.explanations import explain_verdict
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.records.record import MAX_INT64, pack, unpack
 from raftchaos.report import render_reports
 from raftchaos.report.weak_spots import summarize_search

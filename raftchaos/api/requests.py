@@ -12,8 +12,8 @@ from raftchaos.core.fsm.callers import CALLER
 from raftchaos.core.planning.admission import task_id_problem
 from raftchaos.errors import UsageError
 from raftchaos.http_server.bodies import read_body
-from raftchaos.model.api.parts import ApiRequestBody
-from raftchaos.model.problems import format_value, spelling_hint
+from raftchaos.model.api.base import ApiRequestBody
+from raftchaos.model.schema.errors import format_value, spelling_hint
 
 B = TypeVar("B", bound=ApiRequestBody)
 

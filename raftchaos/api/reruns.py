@@ -15,7 +15,7 @@ from raftchaos.core.fsm.task_history import TaskRecord
 from raftchaos.core.fsm.task_summary import decode_summary, fingerprint
 from raftchaos.errors import Refused
 from raftchaos.model.api.tasks import RerunBody
-from raftchaos.model.resolved import MAX_SEED, ResolvedOrchestration
+from raftchaos.model.state.resolved import MAX_SEED, ResolvedOrchestration
 from raftchaos.records.record import unpack
 
 

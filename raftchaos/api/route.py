@@ -9,8 +9,8 @@ from typing import Any
 from aiohttp import web
 
 from raftchaos.api.context import Context
-from raftchaos.model.api.parts import ApiRequestBody
-from raftchaos.model.roles import Role
+from raftchaos.model.api.base import ApiRequestBody
+from raftchaos.model.state.roles import Role
 
 RouteHandler = Callable[[Context, web.Request], Awaitable[web.StreamResponse]]
 

@@ -33,7 +33,7 @@ from raftchaos.model.api import cluster, faults, tasks
 from raftchaos.model.api import scenarios as scenario_types
 from raftchaos.model.api import schedules as schedule_types
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.roles import Role
+from raftchaos.model.state.roles import Role
 
 PREFIX: Final = "/api/v1"
 

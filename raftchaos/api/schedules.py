@@ -17,8 +17,8 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.hints import InspectWith
+from raftchaos.model.api.base import EmptyBody
 from raftchaos.model.api.cluster import RemovalAnswer
-from raftchaos.model.api.parts import EmptyBody
 from raftchaos.model.api.schedules import (
     FiringView,
     FreezeBody,
@@ -29,8 +29,8 @@ from raftchaos.model.api.schedules import (
     TriggerBody,
 )
 from raftchaos.model.api.tasks import PreviewBody
-from raftchaos.model.schedules import Freeze, Schedule, ScheduleTiming
-from raftchaos.model.timetable import next_due_ms
+from raftchaos.model.cron import next_due_ms
+from raftchaos.model.state.schedules import Freeze, Schedule, ScheduleTiming
 
 _MAX_UPCOMING_TIMES: Final = 5
 _TIME_UNITS: Final = ((86_400, "days"), (3600, "h"), (60, "min"), (1, "s"))

@@ -16,8 +16,8 @@ from raftchaos.api.callers import has_valid_credentials
 from raftchaos.api.context import Context
 from raftchaos.core.fsm.callers import CALLER, caller_queue_class
 from raftchaos.core.ports.api_backend import LAST_EVENT_NUMBER, EventGap, EventId
-from raftchaos.model.event_stream import ServerSentEvent, encode, heartbeat
-from raftchaos.model.events import Event
+from raftchaos.model.sse import ServerSentEvent, encode, heartbeat
+from raftchaos.model.state.events import Event
 
 IDLE_CHECK_INTERVAL_SECONDS = 1.0
 """The interval at which an idle stream checks that its client is still connected and authorized."""

@@ -32,15 +32,15 @@ from raftchaos.model.api.tasks import (
     TaskRow,
     TaskView,
 )
-from raftchaos.model.explained import explain_run_reason
-from raftchaos.model.for_people import fault_view, redact_exploration, redact_findings
-from raftchaos.model.judged import Evaluation
-from raftchaos.model.problems import closest_match
+from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.sentences import describe, describe_explanation
-from raftchaos.model.runs import Run, RunStatus
-from raftchaos.model.tasks import Task
-from raftchaos.model.weak_spots import Exploration, Findings
+from raftchaos.model.redaction import fault_view, redact_exploration, redact_findings
+from raftchaos.model.schema.errors import closest_match
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.runs import Run, RunStatus
+from raftchaos.model.state.tasks import Task
 
 PENDING = "pending"
 RUNNING = "running"

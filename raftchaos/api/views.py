@@ -18,9 +18,9 @@ from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NoticeCounts
 from raftchaos.model.api.faults import FaultTypeView, ProxyView
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.schemas import schema_of
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.schema.json_schema import schema_of
+from raftchaos.model.state.nodes import Node, NodeStatus
 
 
 def staleness_reason(status: ReplicaStatus) -> str:

@@ -23,13 +23,13 @@ from raftchaos.core.planning.dry_run import dry_run_from_plain, pack_dry_run_sta
 from raftchaos.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
 from raftchaos.hints import RunCommand
 from raftchaos.identity.tokens import verify_join_proof
+from raftchaos.model.api.base import EmptyBody
 from raftchaos.model.api.cluster import HaltBody, JoinBody, RemovalAnswer, ResumeAnswer, ResumeBody
 from raftchaos.model.api.faults import ProxyBody
-from raftchaos.model.api.parts import EmptyBody
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RefusalView, TaskBody
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.roles import Role
-from raftchaos.model.schedules import Schedule
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.roles import Role
+from raftchaos.model.state.schedules import Schedule
 
 DOCUMENT_SOURCE: Final = "request"
 """The name by which validation errors refer to a submitted document."""

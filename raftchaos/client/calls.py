@@ -11,9 +11,9 @@ import msgspec
 
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, Transport
 from raftchaos.errors import UsageError
+from raftchaos.model.api.base import ApiRequestBody, ApiResponse
 from raftchaos.model.api.cluster import ClusterStatus
-from raftchaos.model.api.parts import ApiRequestBody, ApiResponse
-from raftchaos.model.names import is_name
+from raftchaos.model.schema.names import is_name
 
 Json = dict[str, Any]
 A = TypeVar("A", bound=ApiResponse)

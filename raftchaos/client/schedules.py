@@ -9,7 +9,7 @@ from raftchaos.client.calls import ClientBase, path_segment, random_id
 from raftchaos.model.api.cluster import RemovalAnswer
 from raftchaos.model.api.schedules import FreezeBody, Freezes, FreezeView, Schedules, ScheduleView, TriggerBody
 from raftchaos.model.api.tasks import PreviewBody, TaskView
-from raftchaos.model.mandate import Impersonation
+from raftchaos.model.state.impersonation import Impersonation
 
 
 class ScheduleCalls(ClientBase):

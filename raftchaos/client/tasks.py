@@ -22,9 +22,9 @@ from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
-from raftchaos.model.event_stream import ServerSentEvent
-from raftchaos.model.mandate import Impersonation
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.sse import ServerSentEvent
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 
 FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""

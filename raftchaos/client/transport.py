@@ -31,8 +31,8 @@ from raftchaos.errors import (
     Unreachable,
     error_from_problem,
 )
-from raftchaos.model.api.parts import ApiResponse
-from raftchaos.model.event_stream import Decoder, ServerSentEvent
+from raftchaos.model.api.base import ApiResponse
+from raftchaos.model.sse import Decoder, ServerSentEvent
 
 PREFIX = "/api/v1"
 ATTEMPT_TIMEOUT_SECONDS = 5.0  # Longer than a peer needs to report a missing quorum.

@@ -27,7 +27,7 @@ from raftchaos.http_server.port import HttpServer
 from raftchaos.http_server.problems import problem_middleware
 from raftchaos.model.api.access import ConsoleLogin, LinkBody
 from raftchaos.model.api.cluster import HaltBody
-from raftchaos.model.event_stream import ServerSentEvent, encode, heartbeat
+from raftchaos.model.sse import ServerSentEvent, encode, heartbeat
 
 _API_PREFIX: Final = "/api/v1"
 _RELAYED_HEADERS: Final = (

@@ -17,11 +17,11 @@ from raftchaos.client import Client
 from raftchaos.demo.failover import Failover, fail_over
 from raftchaos.demo.stage import PROXY_NAME, DemoProcesses
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, RevertFailed
-from raftchaos.model.api.parts import ApiObject
+from raftchaos.model.api.base import ApiObject
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.explained import explain_verdict
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import FINAL_TASK_STATUSES, Verdict
+from raftchaos.model.explanations import explain_verdict
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, Verdict
 from raftchaos.subprocesses import launch
 
 STEP_SECONDS = 5.0

@@ -9,7 +9,7 @@ from pathlib import Path
 from raftchaos.client import Client
 from raftchaos.demo.stage import DemoProcesses
 from raftchaos.errors import HostEnvironmentError, ProxyUnavailable
-from raftchaos.model.api.parts import ApiObject
+from raftchaos.model.api.base import ApiObject
 from raftchaos.proxy.control.protocol import call_all
 
 _POLL_INTERVAL_SECONDS = 0.02

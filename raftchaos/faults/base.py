@@ -19,9 +19,9 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.runtime import capabilities
 from raftchaos.files import directory_id
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.parameters import FaultType, Parameters
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.base import FaultType, Parameters
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.state.resolved import Pod
 
 P = TypeVar("P", bound=Parameters)
 
@@ -37,7 +37,7 @@ class NodeContext:
     proxies: tuple[str, ...]
     """The names of the node's proxies, sorted."""
     disarmed: tuple[str, ...] = ()
-    """The safety nets that the experiment disables, by their names in `raftchaos.model.safety`."""
+    """The safety nets that the experiment disables, by their names in `raftchaos.model.spec.safety`."""
     tls_passthrough_proxies: frozenset[str] = frozenset()
     """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()

@@ -18,8 +18,8 @@ from raftchaos.address import HTTPS, format_address, parse_address, parse_port_r
 from raftchaos.errors import UsageError
 from raftchaos.first_steps.dependencies import service_at
 from raftchaos.first_steps.service import Service, reject_unix_socket
-from raftchaos.model.names import is_name
-from raftchaos.model.values import StatusPattern
+from raftchaos.model.schema.names import is_name
+from raftchaos.model.schema.values import StatusPattern
 
 Json = dict[str, Any]
 

@@ -22,7 +22,7 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.runtime import capabilities
 from raftchaos.first_steps.dependencies import find_socket_owners, sockets
 from raftchaos.identity.private import check_directory_writers
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.subprocesses import sandbox
 
 CheckState = Literal["ok", "limited", "failed"]

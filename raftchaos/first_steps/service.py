@@ -16,12 +16,12 @@ import psutil
 
 from raftchaos.address import format_address, is_loopback, parse_address, parse_service
 from raftchaos.errors import UsageError
-from raftchaos.model.probe_failure_messages import describe_failure
-from raftchaos.model.probe_failures import ResponseTimeout
 from raftchaos.model.probes.base import is_url
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import ResponseTimeout
 
 if TYPE_CHECKING:
-    from raftchaos.model.resolved import ResolvedProbe
+    from raftchaos.model.state.resolved import ResolvedProbe
 
 _LOOPBACK: Final = "127.0.0.1"
 _TIMEOUT_SECONDS: Final = 5.0

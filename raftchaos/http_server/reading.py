@@ -21,10 +21,10 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge, error_from_problem
 from raftchaos.model.api.tasks import CheckAnswer, PreviewBody, ProblemView
-from raftchaos.model.checking import referenced_documents, top_level_experiments
-from raftchaos.model.loading import check_scenario, check_size, load_files, parse_schedule, parse_submission
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.schedules import Schedule
+from raftchaos.model.loader import check_scenario, check_size, load_files, parse_schedule, parse_submission
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.schedules import Schedule
+from raftchaos.model.validation.document import referenced_documents, top_level_experiments
 from raftchaos.records.record import Record
 from raftchaos.subprocesses import starting
 

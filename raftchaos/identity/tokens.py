@@ -20,7 +20,7 @@ from typing import Final
 
 from raftchaos.errors import UsageError
 from raftchaos.hints import InspectWith
-from raftchaos.model.names import is_name
+from raftchaos.model.schema.names import is_name
 
 API_PREFIX: Final = "rct"
 JOIN_PREFIX: Final = "rcj1"

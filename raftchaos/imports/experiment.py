@@ -18,10 +18,10 @@ from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.imports.foreign import SourceNode
 from raftchaos.imports.units import normalize_cron, tidy_number
-from raftchaos.model.documents import API_VERSION
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.variables import VariableOverrides, apply_overrides
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.spec.documents import API_VERSION
+from raftchaos.model.spec.variables import VariableOverrides, apply_overrides
 
 DEFAULT_DURATION_SECONDS: Final = 60.0
 """The duration of a fault that is unlimited in the source document. In raftchaos, every fault must end."""

@@ -18,8 +18,15 @@ import yaml
 from raftchaos import limits
 from raftchaos.imports.never_matters import ALL_REMAINING, IgnoredField
 from raftchaos.imports.units import parse_number, parse_percentage, parse_seconds, parse_size
-from raftchaos.model.problems import ROOT_PATH_TEXT, Path, Problem, format_path, format_value, invalid_document_error
-from raftchaos.model.violations import InvalidSyntax
+from raftchaos.model.schema.errors import (
+    ROOT_PATH_TEXT,
+    Path,
+    Problem,
+    format_path,
+    format_value,
+    invalid_document_error,
+)
+from raftchaos.model.schema.violations import InvalidSyntax
 
 _MAX_VALUES: Final = 50_000
 """The most values in one file after its aliases are expanded. A few lines of aliases can expand to billions."""

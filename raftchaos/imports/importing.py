@@ -9,10 +9,10 @@ from typing import Any, Final
 from raftchaos.imports import chaos_mesh, chaos_workflow, orchestrations, toxiproxy
 from raftchaos.imports.foreign import Remarks, SourceNode, parse_source_documents
 from raftchaos.imports.never_matters import IgnoredField
-from raftchaos.model.documents import API_VERSION
-from raftchaos.model.problems import ROOT_PATH_TEXT, Problem, invalid_document_error
+from raftchaos.model.schema.errors import ROOT_PATH_TEXT, Problem, invalid_document_error
+from raftchaos.model.schema.violations import InvalidValue, UnsupportedFormat
+from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
-from raftchaos.model.violations import InvalidValue, UnsupportedFormat
 
 Translator = Callable[[SourceNode], list[dict[str, Any]]]
 

@@ -6,7 +6,7 @@ import math
 import re
 from typing import Final
 
-from raftchaos.model.timetable import CRON_MACROS
+from raftchaos.model.cron import CRON_MACROS
 
 _SECONDS_PER_UNIT: Final = {
     "ns": 1e-9,

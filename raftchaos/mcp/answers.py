@@ -12,8 +12,8 @@ from typing import Any
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.faults import FaultTypeView
 from raftchaos.model.api.tasks import PlannedStep, PreviewAnswer, TaskRow, TaskView
-from raftchaos.model.explained import explain_task, explain_verdict
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.explanations import explain_task, explain_verdict
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.report.weak_spots import summarize_search, summary_lines
 
 

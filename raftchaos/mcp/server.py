@@ -34,12 +34,12 @@ from raftchaos.mcp.answers import (
     Status,
     Task,
 )
-from raftchaos.model.checking import referenced_documents, top_level_experiments
-from raftchaos.model.described import fault_type_to_dict
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.loading import Document, load_files
+from raftchaos.model.catalog_text import fault_type_to_dict
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.loader import Document, load_files
+from raftchaos.model.spec.variables import VariableOverrides
 from raftchaos.model.templates import template
-from raftchaos.model.variables import VariableOverrides
+from raftchaos.model.validation.document import referenced_documents, top_level_experiments
 from raftchaos.report import render_reports
 
 _STATUS_TASK_LIMIT: Final = 10

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 from raftchaos import limits
-from raftchaos.model.names import NAME_RULE, is_name
-from raftchaos.model.problem_text import format_choices
-from raftchaos.model.problems import format_value
-from raftchaos.model.violations import (
+from raftchaos.model.schema.error_text import format_choices
+from raftchaos.model.schema.errors import format_value
+from raftchaos.model.schema.names import NAME_RULE, is_name
+from raftchaos.model.schema.violations import (
     DuplicateName,
     InvalidValue,
     NotAChoice,
@@ -30,7 +30,7 @@ from raftchaos.model.violations import (
 )
 
 if TYPE_CHECKING:
-    from raftchaos.model.problems import Origin, Problems
+    from raftchaos.model.schema.errors import Origin, Problems
 
 WEBHOOK: Final = "webhook"
 SLACK: Final = "slack"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.errors import NotFound
-from raftchaos.model.problems import spelling_hint
+from raftchaos.model.schema.errors import spelling_hint
 
 _MINIMAL: Final = """\
 # The shortest experiment: 100 ms of latency for 60 seconds, on all proxies of all active nodes.

@@ -19,12 +19,12 @@ from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import absolute_path, read_regular_file
 from raftchaos.identity.private import check_private_file
-from raftchaos.model.hiding import HIDDEN
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
-from raftchaos.model.probe_failure_messages import describe_failure
-from raftchaos.model.probe_failures import ProbeFailure, UnexpectedStatus
-from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.model.statuses import Verdict
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import ProbeFailure, UnexpectedStatus
+from raftchaos.model.schema.secrets import HIDDEN
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.statuses import Verdict
 from raftchaos.notifiers.payloads import (
     ID_HEADER,
     SIGNATURE_HEADER,

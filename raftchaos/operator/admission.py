@@ -15,7 +15,7 @@ from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, Busy, InvalidDocument, Refused, TooLarge
 from raftchaos.http_server.shares import CpuBudget
 from raftchaos.kubernetes import Json
-from raftchaos.model.names import is_name
+from raftchaos.model.schema.names import is_name
 from raftchaos.operator.applied_by import (
     APPLIED_BY_ANNOTATION,
     AppliedByRecord,

@@ -18,7 +18,7 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.kubernetes import Json
-from raftchaos.model.mandate import MAX_GROUPS, Impersonation
+from raftchaos.model.state.impersonation import MAX_GROUPS, Impersonation
 from raftchaos.records.record import Count, Record, from_plain, to_plain
 
 APPLIED_BY_ANNOTATION: Final = "raftchaos.io/applied-by"

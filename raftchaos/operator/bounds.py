@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftchaos.model.names import SYSTEM_NAMESPACES
-from raftchaos.model.problems import Origin, Path, Problems
-from raftchaos.model.resolved import ResolvedOrchestration, SafetyLimits, TargetRule
-from raftchaos.model.safety import SELF_HARM, Safety
-from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.variables import render_document
-from raftchaos.model.violations import ForbiddenByPolicy
+from raftchaos.model.schema.errors import Origin, Path, Problems
+from raftchaos.model.schema.names import SYSTEM_NAMESPACES
+from raftchaos.model.schema.violations import ForbiddenByPolicy
+from raftchaos.model.spec.safety import SELF_HARM, Safety
+from raftchaos.model.spec.variables import render_document
+from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits, TargetRule
+from raftchaos.model.state.statuses import CoordinationMode
 
 _SAFETY_DEFAULTS: Final = Safety().to_document()
 _SECRET_HEADER_NAME: Final = re.compile("auth|cookie|token|secret|key", re.IGNORECASE)

@@ -7,9 +7,9 @@ from typing import Final
 
 import yaml
 
-from raftchaos.model.documents import API_VERSION, ChaosOrchestration, ChaosScenario
-from raftchaos.model.names import NAME_PATTERN, NAME_RULE
-from raftchaos.model.schemas import Json, schema_of
+from raftchaos.model.schema.json_schema import Json, schema_of
+from raftchaos.model.schema.names import NAME_PATTERN, NAME_RULE
+from raftchaos.model.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario
 from raftchaos.operator.schema import CelRules, to_structural_schema
 from raftchaos.operator.status import ResourceStatus
 

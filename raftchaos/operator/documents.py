@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.kubernetes import Json
-from raftchaos.model.documents import API_VERSION
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.scenarios import BUILT_IN_SCENARIOS
-from raftchaos.model.steps import iter_spec_entries
+from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.spec.documents import API_VERSION
+from raftchaos.model.spec.steps import iter_spec_entries
 from raftchaos.operator.bounds import OperatorPolicy
 from raftchaos.operator.examining import check_policy
 from raftchaos.operator.kubernetes import ApiServerClient

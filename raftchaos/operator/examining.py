@@ -12,9 +12,9 @@ from typing import Any, Final
 import msgspec
 
 from raftchaos.http_server.reading import ValidatorPool
-from raftchaos.model.loading import check_size, parse_submission
-from raftchaos.model.problems import Origin, Problems
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.loader import check_size, parse_submission
+from raftchaos.model.schema.errors import Origin, Problems
+from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.operator.bounds import OperatorPolicy, Spec, risk_warnings
 from raftchaos.records.record import Record
 

@@ -18,8 +18,8 @@ import aiohttp
 from raftchaos.errors import ApiServerFailed, HostEnvironmentError
 from raftchaos.http_client import describe_request_error, http_session
 from raftchaos.kubernetes import SERVICE_ACCOUNT, Json, Kubernetes, error_from_response, parse_json_object
-from raftchaos.model.documents import API_VERSION
-from raftchaos.model.names import NAME_RULE, is_name
+from raftchaos.model.schema.names import NAME_RULE, is_name
+from raftchaos.model.spec.documents import API_VERSION
 
 _REQUEST_TIMEOUT_SECONDS: Final = 10.0
 _WATCH_SECONDS: Final = 30  # A connection that breaks silently is noticed after about this time.

@@ -31,7 +31,7 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
 from raftchaos.operator.bounds import OperatorPolicy
 from raftchaos.operator.deciding import (
     FINALIZER,

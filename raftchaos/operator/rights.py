@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftchaos.errors import Refused
 from raftchaos.hints import RunCommand
 from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, Json, build_access_review, describe_denial, is_allowed
-from raftchaos.model.mandate import Impersonation
+from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.operator.applied_by import hash_scenarios, verify_applied_by
 from raftchaos.operator.examining import analyze_experiment
 from raftchaos.operator.kubernetes import ApiServerClient

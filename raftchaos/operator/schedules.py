@@ -10,7 +10,7 @@ from raftchaos.client import Client
 from raftchaos.errors import InvalidDocument, NotFound, Refused, UsageError
 from raftchaos.model.api.schedules import ScheduleView
 from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.statuses import Verdict
+from raftchaos.model.state.statuses import Verdict
 from raftchaos.operator.bounds import OperatorPolicy
 from raftchaos.operator.deciding import ExperimentResource
 from raftchaos.operator.documents import format_refusal, prepare_submission

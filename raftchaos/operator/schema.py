@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos.model.schemas import Json
+from raftchaos.model.schema.json_schema import Json
 
 CelRules = Mapping[str, Mapping[str, str]]
 """CEL validation rules by the name of their model class. Each rule maps an error message to its condition."""

@@ -13,9 +13,9 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.model.api.tasks import TaskRow, TaskView
-from raftchaos.model.explained import explain_task, explain_verdict
-from raftchaos.model.part import SchemaOverride, SpecModel
-from raftchaos.model.statuses import Verdict
+from raftchaos.model.explanations import explain_task, explain_verdict
+from raftchaos.model.schema.base import SchemaOverride, SpecModel
+from raftchaos.model.state.statuses import Verdict
 
 _PROGRESS_STEP_PERCENT: Final = 5  # Finer steps would cause one write per second for each experiment.
 

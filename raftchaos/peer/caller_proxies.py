@@ -8,7 +8,7 @@ from raftchaos.agent.proxies import ProxyManager
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.errors import Refused
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
-from raftchaos.model.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 
 
 class PeerToxiproxyBackend:

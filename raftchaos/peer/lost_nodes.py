@@ -10,7 +10,7 @@ from typing import Final
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.kubernetes.remote_journal import revert_for_lost_nodes as revert_for_others
 from raftchaos.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
-from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.state.nodes import Node, NodeStatus
 
 _POLL_INTERVAL_SECONDS: Final = 10.0
 

@@ -27,7 +27,7 @@ from raftchaos.core.ports.components import ProposalResult
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachable, UsageError
 from raftchaos.identity.local import find_socket
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
-from raftchaos.model.nodes import Node
+from raftchaos.model.state.nodes import Node
 from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.joining import join_with_token
 

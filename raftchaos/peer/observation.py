@@ -15,8 +15,8 @@ from raftchaos.agent.this_peer import PeerContext
 from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
-from raftchaos.model.events import Event
-from raftchaos.model.runs import RunId
+from raftchaos.model.state.events import Event
+from raftchaos.model.state.runs import RunId
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.questions import ProbeMultiplexer
 from raftchaos.peer.recorder import AnalyticsFeed

@@ -12,7 +12,7 @@ from raftchaos.core.fsm.callers import caller_queue_class
 from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.shares import SlotPool
-from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.peer.identity import PeerIdentity
 
 MAX_REASON_LENGTH = 200  # Bounded because the text may come from the other peer.

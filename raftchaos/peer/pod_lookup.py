@@ -30,10 +30,10 @@ from raftchaos.kubernetes import (
     list_node_names,
     list_pods,
 )
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.nodes import Node
-from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
-from raftchaos.model.resolved import Pod, PodRule, ResolvedOrchestration
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import Pod, PodRule, ResolvedOrchestration
 from raftchaos.records.record import pack
 
 _LOOKUP_TIMEOUT_SECONDS: Final = 10.0

@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.probe_failures import ProbeFailure, ProbeProcessUnresponsive
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.probes.failures import ProbeFailure, ProbeProcessUnresponsive
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.messages import ProbeResult
 
 _NO_REPEAT_INTERVAL_SECONDS: Final = 3600.0

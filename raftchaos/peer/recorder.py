@@ -18,8 +18,8 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.stats.traffic_bucket import decode_totals
 from raftchaos.errors import UsageError
-from raftchaos.model.events import Event, EventType
-from raftchaos.model.runs import ENDED_RUN_STATUSES, RunStatus
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.runs import ENDED_RUN_STATUSES, RunStatus
 from raftchaos.peer.health import NodeHealth
 
 LOGGER = logging.getLogger(__name__)

@@ -33,7 +33,7 @@ from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.http_server.shares import SingleFlight
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.peer.access import AccessManager
 from raftchaos.peer.fault_look import DriftChecker
 from raftchaos.peer.health import NodeHealth

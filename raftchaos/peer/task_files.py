@@ -44,9 +44,9 @@ from raftchaos.core.stats.traffic_bucket import (
 )
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.shares import WORKER_THREAD_BUDGET
-from raftchaos.model.events import Event, EventType
-from raftchaos.model.runs import RunId, RunStatus
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.runs import RunId, RunStatus
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 

@@ -15,7 +15,8 @@ from types import FrameType
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from raftchaos import limits
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.base import TextExpected
+from raftchaos.model.probes.failures import (
     EvaluationTimeout,
     PatternNotMatched,
     PatternTooExpensive,
@@ -24,7 +25,6 @@ from raftchaos.model.probe_failures import (
     TextNotFound,
     excerpt,
 )
-from raftchaos.model.probes.base import TextExpected
 from raftchaos.patterns import TextTooLongError, search
 from raftchaos.threads import DedicatedThread
 

@@ -16,8 +16,8 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits, logs
-from raftchaos.model.probe_failures import HelperFailed
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import serve_requests
 from raftchaos.probes.messages import ProbeAssignment

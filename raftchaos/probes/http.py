@@ -9,7 +9,7 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.json_paths import find_all
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.failures import (
     BodyPartlySearched,
     HeaderMismatch,
     InvalidJsonBody,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.kubernetes import Json
-from raftchaos.model.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
+from raftchaos.model.probes.failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError
 

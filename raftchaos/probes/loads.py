@@ -15,9 +15,9 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.core.stats.write_audit import WriteAuditRequest
-from raftchaos.model.probe_failure_messages import describe_failure
-from raftchaos.model.probe_failures import ProbeFailure
-from raftchaos.model.resolved import ResolvedLoad
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.asking import ProbeAccess
 from raftchaos.probes.ledgers.keeping import WriteAuditRecorder
 from raftchaos.probes.main_line import MainProcessChannel

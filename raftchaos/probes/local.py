@@ -6,7 +6,8 @@ import contextlib
 import time
 
 from raftchaos import limits
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.command import CommandExpected, CommandParameters
+from raftchaos.model.probes.failures import (
     CountOutOfRange,
     FileMissing,
     FileModifiedInFuture,
@@ -19,7 +20,6 @@ from raftchaos.model.probe_failures import (
     UnexpectedFile,
     excerpt,
 )
-from raftchaos.model.probes.command import CommandExpected, CommandParameters
 from raftchaos.model.probes.file import FileExpected, FileParameters
 from raftchaos.model.probes.process import ProcessExpected, ProcessParameters
 from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.model.probe_failures import HelperFailed
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import Broker, BrokeredWorker
 from raftchaos.probes.opening import ConnectingSocket, start_connect

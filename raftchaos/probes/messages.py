@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Literal
 
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.probe_failures import MeasurementFailure, ProbeFailure
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.probes.failures import MeasurementFailure, ProbeFailure
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import Finite, Record
 
 CheckOutcome = Literal["ok", "bad", "unknown"]

@@ -14,7 +14,9 @@ from typing import Any, Final, Literal
 from urllib.parse import quote, urlencode
 
 from raftchaos import limits
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.alert import AlertExpected, AlertParameters
+from raftchaos.model.probes.base import WebParameters
+from raftchaos.model.probes.failures import (
     AlertExpired,
     AlertFiring,
     AlertFlapping,
@@ -32,8 +34,6 @@ from raftchaos.model.probe_failures import (
     UnsupportedResultType,
     excerpt,
 )
-from raftchaos.model.probes.alert import AlertExpected, AlertParameters
-from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.answers import HttpResponse
 from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit

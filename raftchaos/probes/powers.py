@@ -19,13 +19,13 @@ from msgspec import convert
 from raftchaos.errors import RaftchaosError
 from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url
 from raftchaos.kubernetes import list_pods as pods_with
-from raftchaos.model.probe_failures import HelperFailed
 from raftchaos.model.probes import probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
+from raftchaos.model.probes.failures import HelperFailed
 from raftchaos.model.probes.kubernetes import KubernetesParameters
 from raftchaos.model.probes.process import ProcessParameters
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.patterns import matches_shell_pattern
 from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.kept_secrets import read_secret_headers

@@ -12,7 +12,7 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import LoadAssignment, LoadReport, ProbeAssignment, ProbeReport, ProbeResult
 from raftchaos.records.frames import encode_frame, frame_receiver

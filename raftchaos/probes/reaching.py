@@ -21,8 +21,10 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from raftchaos.http_client import NoResponseError, describe_connect_error, http_session
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import (
+from raftchaos.model.explore.findings import PROBE_HEADER
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.base import WebParameters
+from raftchaos.model.probes.failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ClosedAfterAccept,
@@ -40,8 +42,6 @@ from raftchaos.model.probe_failures import (
     TlsHandshakeFailed,
     TunnelRejected,
 )
-from raftchaos.model.probes.base import WebParameters
-from raftchaos.model.weak_spots import PROBE_HEADER
 from raftchaos.probes.answers import HttpResponse, read_response
 from raftchaos.probes.asking import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.opening import AddressBlockedError, read_ca_certificates, resolve_host

@@ -18,8 +18,8 @@ from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import (
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import (
     ErrorStatus,
     ProbeFailure,
     ResponseTimeout,

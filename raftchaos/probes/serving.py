@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from msgspec import convert
 
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes import probe_type as declared
+from raftchaos.model.probes.failures import (
     MeasurementFailure,
     MeasurementTimeout,
     ProbeCrashed,
@@ -19,8 +20,7 @@ from raftchaos.model.probe_failures import (
     ResponseTimeout,
     UnsupportedProbe,
 )
-from raftchaos.model.probes import probe_type as declared
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.asking import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
 from raftchaos.probes.http import HttpProber
 from raftchaos.probes.kubernetes import KubernetesProber

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from raftchaos.address import parse_address
-from raftchaos.model.probe_failures import PendingOperation, ProbeFailure
+from raftchaos.model.probes.failures import PendingOperation, ProbeFailure
 from raftchaos.model.probes.tcp import TcpExpected, TcpParameters
 from raftchaos.probes.asking import ProbeAccess, Prober
 from raftchaos.probes.http import check_latency

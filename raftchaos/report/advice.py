@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.resolved import AssertionKind
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
-from raftchaos.model.weaknesses import typical_causes
+from raftchaos.model.explanations import typical_causes
+from raftchaos.model.state.resolved import AssertionKind
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.report import words
 
 _ADVICE_BY_FAILED_CLAIM: Final = {

@@ -17,8 +17,8 @@ import yaml
 
 from raftchaos._version import VERSION
 from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, TaskReport
-from raftchaos.model.explained import explain_run_reason
-from raftchaos.model.statuses import Verdict
+from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import charts, words
 from raftchaos.report.advice import advice_for
 from raftchaos.report.markup import Markup, tag

@@ -14,9 +14,9 @@ from xml.etree import ElementTree as XML
 
 from raftchaos.model.api.report import NoteKind, ReportedProbe, TaskReport
 from raftchaos.model.api.tasks import StepView
-from raftchaos.model.explained import explain_run_reason
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import Verdict
+from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import words
 from raftchaos.report.weak_spots import format_note
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftchaos.model.api.report import SearchSummary, TaskReport
-from raftchaos.model.explained import explain_run_reason
+from raftchaos.model.explanations import explain_run_reason
 from raftchaos.report import words
 from raftchaos.report.advice import advice_for
 from raftchaos.report.weak_spots import format_note

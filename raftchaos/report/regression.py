@@ -11,20 +11,20 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
-from raftchaos.model.documents import API_VERSION, OrchestrationSpec
-from raftchaos.model.hiding import HIDDEN
-from raftchaos.model.hooks import Hook
-from raftchaos.model.load_document import Load
-from raftchaos.model.part import SpecModel, document_fields
+from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
+from raftchaos.model.explore.findings import Candidate, Exploration, ProxyReach, WeakSpot
+from raftchaos.model.faults.proxy.explore import BYTE_STREAM_TYPES
 from raftchaos.model.probes import probe_type as declared
 from raftchaos.model.probes import traffic
-from raftchaos.model.proxy_faults.explore import BYTE_STREAM_TYPES
-from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
-from raftchaos.model.safety import Safety
-from raftchaos.model.steady_state import Probe
-from raftchaos.model.targets import TargetNodes
-from raftchaos.model.weak_spots import Candidate, Exploration, ProxyReach, WeakSpot
+from raftchaos.model.schema.base import SpecModel, document_fields
+from raftchaos.model.schema.secrets import HIDDEN
+from raftchaos.model.spec.documents import API_VERSION, OrchestrationSpec
+from raftchaos.model.spec.hooks import Hook
+from raftchaos.model.spec.load import Load
+from raftchaos.model.spec.safety import Safety
+from raftchaos.model.spec.steady_state import Probe
+from raftchaos.model.spec.targets import TargetNodes
+from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
 from raftchaos.records.record import to_plain
 from raftchaos.report.weak_spots import describe_weak_spots
 

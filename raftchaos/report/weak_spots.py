@@ -15,8 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.report import NoteKind, ReportedWeakSpot, SearchNote, SearchSummary
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explore.findings import (
     ALPHA,
     HEADER_MISSING_MESSAGES,
     MAX_TOLERATED_FAILURE_SHARE,
@@ -33,6 +32,7 @@ from raftchaos.model.weak_spots import (
     WeakSpot,
     fault_sets_to_settle,
 )
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.report.words import format_count, format_duration, format_names
 
 _SHED_CELLS: Final = "cells"

@@ -9,9 +9,9 @@ from typing import Any, Final
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport, TrafficPhase
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
-from raftchaos.model.part import document_fields
-from raftchaos.model.runs import AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, RunStatus
-from raftchaos.model.statuses import InterruptReason, ReasonCategory, Verdict
+from raftchaos.model.schema.base import document_fields
+from raftchaos.model.state.runs import AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, RunStatus
+from raftchaos.model.state.statuses import InterruptReason, ReasonCategory, Verdict
 
 VERDICT_SYMBOLS: Final = {
     Verdict.PASSED: "✓",
@@ -241,7 +241,7 @@ def assertion_results(report: TaskReport) -> Sequence[AssertionOutcome]:
 
 def format_fault(fault: FaultView) -> str:
     """Format a fault with its parameters. Defaults are omitted, except numbers that give its strength."""
-    from raftchaos.model.faults import FAULTS  # Imported late, since few callers need it.
+    from raftchaos.model.faults.catalog import FAULTS  # Imported late, since few callers need it.
 
     fields = document_fields(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
     defaults = {field.key: field.default for field in fields}

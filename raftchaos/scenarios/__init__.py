@@ -24,6 +24,6 @@ def text(name: str) -> str | None:
 
 def questions() -> dict[str, str]:
     """Return the question that each scenario answers, keyed by the scenario's name."""
-    from raftchaos.model.loading import load_documents
+    from raftchaos.model.loader import load_documents
 
     return {name: load_documents(text(name) or "", name)[0].data["spec"]["description"] for name in names()}

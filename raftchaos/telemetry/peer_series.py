@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.model.events import EventType
+from raftchaos.model.state.events import EventType
 from raftchaos.telemetry.catalogue.coordination import NODE_STATUSES
 from raftchaos.telemetry.catalogue.process import COMPONENTS
 from raftchaos.telemetry.counts import PeerCounters

@@ -15,9 +15,9 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.core.planning.blast_radius import nodes_of, runs_in_blast_radius
 from raftchaos.core.planning.estimate import ProgressEstimate, current_step, estimate_progress
-from raftchaos.model.runs import Run
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.telemetry.catalogue.metric import OTHER
 from raftchaos.telemetry.catalogue.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
 from raftchaos.telemetry.counts import PeerCounters

@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 
 import pytest
 
-from raftchaos.model.problem_text import format_choices
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.model.schema.error_text import format_choices
 from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFault
 
 ProxyFaultFactory = Callable[[Proxy], AbstractContextManager[Fault] | None]

@@ -21,11 +21,11 @@ import msgspec
 from raftchaos.address import parse_address
 from raftchaos.client import Client
 from raftchaos.errors import InjectionFailed, RaftchaosError
-from raftchaos.model.described import describe_unreadable_connections
-from raftchaos.model.problems import closest_match
-from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.runs import TOUCHED_COUNTER
-from raftchaos.model.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.catalog_text import describe_unreadable_connections
+from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
+from raftchaos.model.schema.errors import closest_match
+from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 if TYPE_CHECKING:

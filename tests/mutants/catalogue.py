@@ -231,7 +231,7 @@ MUTANTS = (
            "_POLICY: Final = \"default-src 'none'\""),
     Mutant("the operator reads only what the API server sends", "operator.port:serve_https.review", "knows",
            "unit/http_server/test_doors.py"),
-    Mutant("errors show no value of the environment", "model.loading:load_files", "masked",
+    Mutant("errors show no value of the environment", "model.loader:load_files", "masked",
            "unit/model/test_variables.py"),
     Mutant("a link opens one browser", "console.sessions:Sessions.redeem_link", "_links",
            "unit/console/test_console_server.py", "self._links[code] < self._now()"),

@@ -11,7 +11,7 @@ from msgspec import convert
 from raftchaos.errors import InjectionFailed
 from raftchaos.faults.base import EndedInjections, NodeContext
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.model.parameters import FaultParameters
+from raftchaos.model.faults.base import FaultParameters
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine

@@ -39,9 +39,9 @@ from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.nodes import Node
-from raftchaos.model.proxy_faults import EXPLORE
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.faults.proxy import EXPLORE
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.peer.ending import ShutdownMonitor
 from raftchaos.peer.membership import PeerReplica, wait_for_membership
 from raftchaos.peer.services import PeerBackend

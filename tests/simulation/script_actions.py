@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.resolved import (
+from raftchaos.model.state.resolved import (
     ResolvedFault,
     ResolvedOrchestration,
     ResolvedRollout,
@@ -16,7 +16,7 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.state.statuses import CoordinationMode
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, STRIKE
 from tests.simulation.machine import Machine

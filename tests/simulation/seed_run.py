@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from raftchaos.consensus.config import Timeouts
 from raftchaos.core.fsm.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.schedules import Schedule
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.schedules import Schedule
+from raftchaos.model.state.statuses import TaskStatus
 from tests.simulation.cluster import Cluster
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.peer import PeerProcess

@@ -23,10 +23,10 @@ from raftchaos.core.explore.messages import (
     TrialToken,
 )
 from raftchaos.core.fsm.task_summary import decode_summary
-from raftchaos.model.loading import parse_submission
+from raftchaos.model.explore.findings import ExplorationEndReason, FaultSetState, Findings
+from raftchaos.model.loader import parse_submission
 from raftchaos.model.reasons.search import SearchCrashed
-from raftchaos.model.statuses import TaskStatus, Verdict
-from raftchaos.model.weak_spots import ExplorationEndReason, FaultSetState, Findings
+from raftchaos.model.state.statuses import TaskStatus, Verdict
 from tests.simulation.cluster import Cluster
 from tests.simulation.script_actions import Actions
 from tests.simulation.world import World

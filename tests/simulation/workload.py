@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftchaos.core.fsm.commands import CancelTask, DrainNode, PauseTask, ResumeTask, SaveSchedule, SubmitTask, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
-from raftchaos.model.resolved import (
+from raftchaos.model.state.resolved import (
     Condition,
     ResolvedFault,
     ResolvedOrchestration,
@@ -21,8 +21,8 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.schedules import Schedule, ScheduleTiming
-from raftchaos.model.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
+from raftchaos.model.state.schedules import Schedule, ScheduleTiming
+from raftchaos.model.state.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
 from tests.simulation.checks.history_check import Session
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, STRIKE

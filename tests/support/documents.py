@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.resolved import (
-    ResolvedOrchestration,
-)
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.state.resolved import ResolvedOrchestration
 
 MINIMAL_DOCUMENT = """\
 apiVersion: raftchaos.io/v1

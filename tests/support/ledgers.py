@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.load import LoadParameters
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.ledgers import keeping
 from raftchaos.probes.means import DirectAccess

@@ -9,11 +9,8 @@ from msgspec.structs import replace
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core.evaluation.samples import ProbeSource
 from raftchaos.core.fsm import commands as c
-from raftchaos.model.explained import explain_verdict
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explanations import explain_verdict
+from raftchaos.model.explore.findings import (
     ExplorationEndReason,
     FaultSetResult,
     FaultSetState,
@@ -21,6 +18,9 @@ from raftchaos.model.weak_spots import (
     HeaderPropagation,
     ProxyReach,
 )
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.runs import RunStatus
 from tests.support.core.state_machine_driver import SimulatedNode, StateMachineDriver
 
 PROXIES_BY_NODE = {"n1": ["shop"], "n2": ["stock", "mail"], "n3": ["other"]}

@@ -15,7 +15,7 @@ from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
 from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from tests.support.probe_results import FAILURE_BY_OUTCOME
 from tests.verdicts.services import FINE, Answer, Caller, Calls, Life, Service
 from tests.verdicts.situations import LOAD

@@ -11,7 +11,7 @@ import pytest
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.reasons.assertions import RetryAmplification
 from raftchaos.model.reasons.steady_state import AfterOneShotFault, FaultsSurvived
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.reasons import assert_reason
 from tests.verdicts.known import HARMLESS, KILL
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED

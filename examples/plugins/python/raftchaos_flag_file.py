@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
 from raftchaos.faults.base import CatalogueFault, Host, NodeContext
-from raftchaos.model.faults import FaultParameters, FaultType
+from raftchaos.model.faults.base import FaultParameters, FaultType
 
 
 class FlagFileParameters(FaultParameters):

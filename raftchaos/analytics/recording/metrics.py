@@ -29,8 +29,8 @@ from raftchaos.analytics.recording.histogram import Ints, quantile
 from raftchaos.analytics.series import Floats
 from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
 from raftchaos.errors import NotFound
-from raftchaos.model.events import EventType
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.runs import RunStatus
 
 # An event type or a label value may contain any character.
 _METRIC_PATTERN = re.compile(r'(events\..+|[a-z0-9_]+)(?:\{(\w+)="(.*)"\})?', re.ASCII | re.DOTALL)

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 from raftchaos import limits
 from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, UsageError
-from raftchaos.model.names import is_proxy_name
+from raftchaos.model.schema.names import is_proxy_name
 
 Json = dict[str, Any]
 MAX_JSON_DEPTH = 16  # A list of proxies needs only three levels.

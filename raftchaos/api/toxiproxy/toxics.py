@@ -23,10 +23,10 @@ from raftchaos.api.toxiproxy.errors import (
 )
 from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.part import document_fields as fields_of_part
-from raftchaos.model.proxy_faults import PROXY_FAULTS
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.model.schema.base import document_fields as fields_of_part
+from raftchaos.model.schema.validator import parse_model_or_raise
 
 _MAX_SLICE_BYTES: Final = 64 * 1024  # The slicer hardly ever reads more than this at once.
 _STREAMS: Final = ("upstream", "downstream")

@@ -17,12 +17,12 @@ from raftchaos.core.fsm import commands, results, run_reasons
 from raftchaos.core.fsm.access import ApiToken, JoinToken, NodeIdentity, TrustedAuthority
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.hints import InspectWith
-from raftchaos.model.events import EventType
-from raftchaos.model.names import is_name
 from raftchaos.model.reasons.execution import SubmitterTokenRevoked
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.roles import ASSIGNABLE_ROLES
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.schema.names import is_name
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.roles import ASSIGNABLE_ROLES
+from raftchaos.model.state.statuses import TaskStatus
 
 _TOKEN_ID_LENGTH: Final = 16
 _DIGEST_BYTES: Final = 32  # A SHA-256 hash and an Ed25519 public key have this size.

@@ -17,7 +17,7 @@ from raftchaos.core.fsm import commands, results
 from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.model.events import Event
+from raftchaos.model.state.events import Event
 
 __all__ = ["ApplyOutcome", "EntryContext", "apply"]
 

@@ -12,9 +12,9 @@ from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.explore.participants import absent_proxies
 from raftchaos.core.fsm import commands, results
 from raftchaos.core.fsm.results import CommandResult
-from raftchaos.model.events import EventType
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.weak_spots import Findings
+from raftchaos.model.explore.findings import Findings
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.records.record import pack
 
 

@@ -8,10 +8,10 @@ from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.fsm import commands, results, run_reasons
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.fsm.state import HaltRecord
-from raftchaos.model.events import EventType
 from raftchaos.model.reasons.execution import HaltRequested
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.statuses import TaskStatus
 
 _MAX_LISTED_HALTS = 20  # This bounds the result, which is cached in the replicated state.
 

@@ -18,10 +18,10 @@ from raftchaos.core.fsm import commands, results, run_reasons
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.planning import admission
 from raftchaos.hints import InspectWith
-from raftchaos.model.events import EventType
-from raftchaos.model.names import is_label, is_name, is_proxy_name
-from raftchaos.model.nodes import Node, NodeIncident, NodeStatus
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.schema.names import is_label, is_name, is_proxy_name
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.nodes import Node, NodeIncident, NodeStatus
+from raftchaos.model.state.runs import RunStatus
 
 _MAX_ADDRESS_LENGTH = 300
 _MAX_VERSION_LENGTH = 64

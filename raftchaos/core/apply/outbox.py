@@ -18,11 +18,11 @@ from raftchaos.core.fsm import task_summary
 from raftchaos.core.fsm.commands import NoticesDelivered
 from raftchaos.core.fsm.notices import Notice, NoticeKind
 from raftchaos.core.fsm.results import CommandResult, clip, ok
-from raftchaos.model.events import Event, EventType
-from raftchaos.model.nodes import Node
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.runs import RunStatus
 
 _MAX_REASON_CODES: Final = 4  # bounds the size of a notice; later reasons only add context
 

@@ -13,8 +13,8 @@ from raftchaos.core.fsm.access import Access
 from raftchaos.core.fsm.dedup import ResultCache
 from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import TaskStatus
 
 _RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
 

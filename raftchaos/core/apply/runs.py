@@ -18,11 +18,11 @@ from raftchaos.core.fsm.progress import ASSIGNED_MODES, Progress, slot_of, slots
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.planning import admission, blast_radius, capability
 from raftchaos.errors import UsageError
-from raftchaos.model.events import EventType
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.runs import ANY_NODE, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.runs import ANY_NODE, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.tasks import Task
 
 _MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a command.
 

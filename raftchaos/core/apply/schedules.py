@@ -20,11 +20,11 @@ from raftchaos.core.fsm.callers import Caller
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.planning import admission, targeting
 from raftchaos.hints import InspectWith
-from raftchaos.model.events import EventType
 from raftchaos.model.reasons.execution import ReplacedBySchedule
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.schedules import Firing, Schedule
-from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.schedules import Firing, Schedule
+from raftchaos.model.state.statuses import ConcurrencyPolicy, TaskStatus
 
 
 def scheduled_task_id(schedule: str, at_ms: int) -> str:

@@ -20,17 +20,17 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.core.planning import admission
 from raftchaos.hints import InspectWith
-from raftchaos.model.events import EventType
-from raftchaos.model.judged import Evaluation, StoredProbeSummary
-from raftchaos.model.probe_counts import CountsUnderFaults
-from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.model.probes.failure_text import describe_failure
 from raftchaos.model.reasons.execution import CancelRequested, EndHookFailed
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import HookAt, ResolvedOrchestration
-from raftchaos.model.runs import RunStatus, Survival
-from raftchaos.model.schedules import Schedule
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import HookCall, Task
+from raftchaos.model.state.evaluation import Evaluation, StoredProbeSummary
+from raftchaos.model.state.events import EventType
+from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration
+from raftchaos.model.state.runs import RunStatus, Survival
+from raftchaos.model.state.schedules import Schedule
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import HookCall, Task
 
 WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
 """The final statuses that the planner may give a task that it winds down."""

@@ -17,13 +17,13 @@ from raftchaos.core.fsm.callers import Caller
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
-from raftchaos.model.events import Event, EventType
-from raftchaos.model.nodes import Node
 from raftchaos.model.reasons.sentences import describe_explanation
-from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.model.schedules import Freeze, Schedule
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.schedules import Freeze, Schedule
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import to_plain
 
 K = TypeVar("K")

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftchaos.core.fsm import commands
-from raftchaos.model.runs import LIVE_RUN_STATUSES, RunStatus
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.state.runs import LIVE_RUN_STATUSES, RunStatus
+from raftchaos.model.state.statuses import TaskStatus
 
 SUBMIT = commands.SubmitTask.kind
 PLAN = commands.PlanRuns.kind

@@ -16,7 +16,6 @@ from raftchaos.core.evaluation.retry_analysis import AssertionFinding, FaultPeri
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.slo import SloStatus
 from raftchaos.core.evaluation.write_audit import WriteAuditEvaluator
-from raftchaos.model.judged import StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.reasons.assertions import (
     AlarmBeforeFaults,
     AnomaliesNotReported,
@@ -32,7 +31,8 @@ from raftchaos.model.reasons.assertions import (
     RecoveryTimeUnknown,
     UnexplainedAnomalies,
 )
-from raftchaos.model.resolved import AssertionKind, ResolvedAssertion, ResolvedOrchestration
+from raftchaos.model.state.evaluation import StoredAssertionResult, StoredProbeSummary
+from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedOrchestration
 
 _MAX_TRANSITIONS: Final = 10_000
 """The number of state changes that are kept for one probe on one node. Later changes are ignored."""

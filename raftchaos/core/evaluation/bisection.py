@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.model.reasons.execution import BreakingPoint
-from raftchaos.model.resolved import ResolvedStep
-from raftchaos.model.runs import Survival
+from raftchaos.model.state.resolved import ResolvedStep
+from raftchaos.model.state.runs import Survival
 
 
 class Bracket(NamedTuple):

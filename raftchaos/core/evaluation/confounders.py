@@ -18,9 +18,9 @@ from msgspec import Struct
 from raftchaos import limits
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.model.nodes import NodeIncident
-from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET
-from raftchaos.model.proxy_faults import ALL_PROXY_FAULTS, PROXY_FAULTS
+from raftchaos.model.explore.findings import Exploration
+from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
     Confounder,
@@ -29,9 +29,9 @@ from raftchaos.model.reasons.steady_state import (
     NodeUnhealthy,
     OtherTasksActive,
 )
-from raftchaos.model.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER, Run, RunStatus
-from raftchaos.model.tasks import Task
-from raftchaos.model.weak_spots import Exploration
+from raftchaos.model.state.nodes import NodeIncident
+from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER, Run, RunStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, unpack
 
 _DETECTION_DELAY_MS: Final = dict.fromkeys(

@@ -51,9 +51,7 @@ from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache
 from raftchaos.core.stats.response_times import response_times
-from raftchaos.model.judged import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.probe_counts import CountsUnderFaults
+from raftchaos.model.probes.counts import CountsUnderFaults
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import Observation
 from raftchaos.model.reasons.steady_state import (
@@ -66,10 +64,12 @@ from raftchaos.model.reasons.steady_state import (
     SteadyStateReason,
     StepNeverActive,
 )
-from raftchaos.model.resolved import AssertionKind, ProbePhase
-from raftchaos.model.runs import Run, Survival
-from raftchaos.model.statuses import ReasonCategory, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.runs import Run, Survival
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64
 
 MAX_RECONNECT_WAIT_SECONDS: Final = 30.0

@@ -6,8 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftchaos.core.stats.active_intervals import active_ms, common_pulse, merge_intervals
-from raftchaos.model.judged import StoredProbeSummary
-from raftchaos.model.proxy_faults import EXPLORE, PROXY_FAULTS
+from raftchaos.model.faults.proxy import EXPLORE, PROXY_FAULTS
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
     ErrorsOutsideFaults,
@@ -21,9 +20,10 @@ from raftchaos.model.reasons.steady_state import (
     ProxyFaultExposure,
     SearchExposure,
 )
-from raftchaos.model.resolved import ProbePhase, ResolvedStep
-from raftchaos.model.runs import Run
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.evaluation import StoredProbeSummary
+from raftchaos.model.state.resolved import ProbePhase, ResolvedStep
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.tasks import Task
 
 # The errors outside the faults are worth reporting if they exceed those under the faults by one of these margins.
 _ERROR_FACTOR: Final = 1.5

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.model.described import unreadable_connections
+from raftchaos.model.catalog_text import unreadable_connections
 from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnreadable, Resource
 
 _REQUIRED_SHARE: Final = 0.9

@@ -20,7 +20,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos.model.weak_spots import ALPHA, MAX_TOLERATED_FAILURE_SHARE
+from raftchaos.model.explore.findings import ALPHA, MAX_TOLERATED_FAILURE_SHARE
 
 BET_FRACTIONS: Final = (0.35, 0.95)
 """The bet fractions of a paired test, mixed equally. The first tolerates noise; the second is fast without noise."""

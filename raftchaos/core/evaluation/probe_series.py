@@ -22,8 +22,8 @@ from raftchaos.core.evaluation.slo import Objective, SloStatus
 from raftchaos.core.evaluation.traffic import StragglerTracker
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.core.evaluation.windows import FaultWindow, WindowKey
-from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.probes import traffic
+from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.observations import (
     LatestRequestsFailed,
     NoNodeCanProbe,
@@ -34,7 +34,7 @@ from raftchaos.model.reasons.observations import (
     ProbeNotReported,
     RequestsHanging,
 )
-from raftchaos.model.resolved import ResolvedProbe, SourcePolicy
+from raftchaos.model.state.resolved import ResolvedProbe, SourcePolicy
 from raftchaos.records.record import MAX_INT64
 
 _FAILOVER_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 2 * limits.PING_INTERVAL

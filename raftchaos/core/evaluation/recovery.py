@@ -24,8 +24,8 @@ from raftchaos.model.reasons.steady_state import (
     RecoveryUnknown,
     TargetNotBack,
 )
-from raftchaos.model.runs import Run, Survival
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.runs import Run, Survival
+from raftchaos.model.state.tasks import Task
 
 CONFIRMATION_SECONDS: Final = 10.0
 """The time for which a service is still observed after it has recovered.

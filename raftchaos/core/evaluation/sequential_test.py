@@ -17,7 +17,7 @@ from itertools import accumulate
 from math import exp, lgamma, log, log1p
 from typing import Final
 
-from raftchaos.model.resolved import DEFAULT_HICCUP_SECONDS
+from raftchaos.model.state.resolved import DEFAULT_HICCUP_SECONDS
 
 ALPHA: Final = 0.01
 """The significance level: the probability of ever reporting a breach of an objective that is met."""

@@ -49,7 +49,7 @@ from raftchaos.model.reasons.observations import (
     TooManyErrors,
     WrongAnswers,
 )
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.records.record import MAX_INT64
 
 _MIN_COVERAGE: Final = 0.5

@@ -14,7 +14,6 @@ from raftchaos.core.evaluation.exposure import errors_outside_faults
 from raftchaos.core.evaluation.fault_coverage import shortfall
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
-from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     ContinuedWithoutNodes,
@@ -30,10 +29,11 @@ from raftchaos.model.reasons.execution import (
     StepOutcome,
 )
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
-from raftchaos.model.resolved import AssertionKind, ProbePhase
-from raftchaos.model.runs import ANY_NODE, TOUCHED_COUNTER, Run, RunStatus
-from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.runs import ANY_NODE, TOUCHED_COUNTER, Run, RunStatus
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.model.state.tasks import Task
 
 _SELF_ENDED_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
 """The statuses in which a run's reason explains why its faults had no effect, rather than what ended the run."""

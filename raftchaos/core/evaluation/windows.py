@@ -22,10 +22,10 @@ from raftchaos.core.stats.active_intervals import (
     merge_intervals,
     pulse_timing_ms,
 )
-from raftchaos.model.parameters import Pulse
-from raftchaos.model.runs import Run
-from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.tasks import Task
+from raftchaos.model.faults.base import Pulse
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64
 
 WindowKey = tuple[int, int, str, tuple[int, ...]]

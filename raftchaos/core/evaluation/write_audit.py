@@ -14,7 +14,6 @@ from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.core.stats.write_audit import WriteAuditStatus
-from raftchaos.model.ledger import Defect
 from raftchaos.model.reasons.assertions import (
     DefectiveWrites,
     LedgerComparisonFailed,
@@ -24,7 +23,8 @@ from raftchaos.model.reasons.assertions import (
     WritesVerified,
 )
 from raftchaos.model.reasons.observations import NoWriteConfirmed
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.spec.write_audit import Defect
+from raftchaos.model.state.resolved import ResolvedOrchestration
 
 _MIN_READ_TIMEOUT_SECONDS: Final = 60.0
 """The time that is always allowed for reading the writes back from the store."""

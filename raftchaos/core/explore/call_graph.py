@@ -17,7 +17,7 @@ from typing import Final
 from raftchaos.core.explore.fault_sets import SearchSpace, is_subset, subsets, with_fault, without_fault
 from raftchaos.core.explore.outcome_history import OutcomeHistory
 from raftchaos.core.explore.trial_tracker import Trial
-from raftchaos.model.weak_spots import FaultSet
+from raftchaos.model.explore.findings import FaultSet
 
 _MAX_DIAGNOSTICS_PER_ROUTE: Final = 12
 _MAX_UNTOUCHED_DIAGNOSTICS: Final = 100

@@ -21,7 +21,7 @@ from raftchaos.core.explore.endpoint import EndpointState
 from raftchaos.core.explore.evidence import SetEvidence
 from raftchaos.core.explore.fault_sets import SearchSpace
 from raftchaos.core.explore.global_faults import GlobalFaultState
-from raftchaos.model.weak_spots import FaultSet, Findings
+from raftchaos.model.explore.findings import FaultSet, Findings
 from raftchaos.records.record import unpack
 
 _UNLOGGED_TESTS: Final = 4

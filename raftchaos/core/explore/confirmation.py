@@ -25,7 +25,7 @@ from raftchaos.core.explore.messages import ResponseClass, TrialOutcome
 from raftchaos.core.explore.request_rates import MIN_PARTICIPANT_RATE
 from raftchaos.core.explore.rng import SeededRandom
 from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose
-from raftchaos.model.weak_spots import ArmResult, FaultSet, WeakSpot
+from raftchaos.model.explore.findings import ArmResult, FaultSet, WeakSpot
 from raftchaos.records.record import pack
 
 _KEPT_DURATIONS: Final = 15

@@ -22,7 +22,7 @@ from raftchaos.core.explore.outcome_history import OutcomeHistory
 from raftchaos.core.explore.request_rates import MIN_PARTICIPANT_RATE, DecayingRate
 from raftchaos.core.explore.triage import FailureTriage
 from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose
-from raftchaos.model.weak_spots import FaultSet, UndecidedReason
+from raftchaos.model.explore.findings import FaultSet, UndecidedReason
 
 MAX_SETS: Final = 40_000
 """The most fault sets of one endpoint. All pairs fit, but triples may be left out."""

@@ -29,7 +29,7 @@ from raftchaos.core.explore.rng import SeededRandom
 from raftchaos.core.explore.scheduler import EndpointScheduler
 from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose, TrialTracker
 from raftchaos.core.stats.traffic_bucket import OTHER
-from raftchaos.model.weak_spots import Exploration, ExplorationEndReason, FaultSetState, Findings
+from raftchaos.model.explore.findings import Exploration, ExplorationEndReason, FaultSetState, Findings
 from raftchaos.records.record import pack
 
 _MAX_TICK_MS: Final = 1_000

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftchaos.core.evaluation.paired_test import INITIAL_HOLD_E_VALUE, SUCCESS_FACTOR, e_value_after_failure
-from raftchaos.model.weak_spots import UndecidedReason
+from raftchaos.model.explore.findings import UndecidedReason
 
 SCREENING_TRIALS: Final = 8
 """The number of successful trials after which a set is unlikely to be a weak spot."""

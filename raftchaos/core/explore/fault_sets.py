@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from itertools import combinations
 
-from raftchaos.model.weak_spots import ALPHA, Exploration, FaultSet
+from raftchaos.model.explore.findings import ALPHA, Exploration, FaultSet
 
 
 def subsets(faults: FaultSet, max_size: int) -> Iterator[FaultSet]:

@@ -20,7 +20,7 @@ from raftchaos.core.explore.confirmation import ArmCounts
 from raftchaos.core.explore.messages import ResponseClass
 from raftchaos.core.explore.rng import SeededRandom
 from raftchaos.core.explore.trial_tracker import Trial
-from raftchaos.model.weak_spots import Exploration
+from raftchaos.model.explore.findings import Exploration
 
 _PROPAGATION_MS: Final = 750
 """The time until a change of the global fault has reached all nodes."""

@@ -17,7 +17,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.weak_spots import FaultIndex, FaultSet
+from raftchaos.model.explore.findings import FaultIndex, FaultSet
 from raftchaos.records.record import Count, Finite, Record, Text
 
 WILDCARD: Final = "{any}"

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from math import exp, log
 from typing import Final
 
-from raftchaos.model.weak_spots import FaultSet
+from raftchaos.model.explore.findings import FaultSet
 
 _KEPT_TRIALS: Final = 1024
 """The history holds between this many trials and twice as many."""

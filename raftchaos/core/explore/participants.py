@@ -13,11 +13,11 @@ from raftchaos.core.fsm.progress import UNSETTLED_STATES, Progress, SlotState
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.hints import RunCommand
-from raftchaos.model.nodes import Node
-from raftchaos.model.runs import PROXY_TARGET_PREFIX, Run, RunStatus
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
-from raftchaos.model.weak_spots import Exploration
+from raftchaos.model.explore.findings import Exploration
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.runs import PROXY_TARGET_PREFIX, Run, RunStatus
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 
 _RECOVERY_TIMEOUT_MS: Final = 60_000
 """The time allowed for a peer to restart, or for a lost node to return."""

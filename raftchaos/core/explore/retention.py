@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
-from raftchaos.model.weak_spots import Exploration, FaultSet, FaultSetState, Findings
+from raftchaos.model.explore.findings import Exploration, FaultSet, FaultSetState, Findings
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import pack
 
 

@@ -18,7 +18,7 @@ from raftchaos.core.explore.evidence import SCREENING_TRIALS, SetEvidence
 from raftchaos.core.explore.fault_sets import FaultSetIndex, subsets, with_fault
 from raftchaos.core.explore.outcome_history import PRIOR_ODDS, STREAK_LIKELIHOOD
 from raftchaos.core.explore.rng import SeededRandom
-from raftchaos.model.weak_spots import FaultSet
+from raftchaos.model.explore.findings import FaultSet
 
 _MAX_FAILURE_RISK: Final = 0.3
 """The highest acceptable probability that a trial fails, estimated from the evidence on its faults and pairs."""

@@ -18,10 +18,7 @@ from raftchaos.core.evaluation.verdict import effect_count
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import JudgeStep
 from raftchaos.core.fsm.progress import Progress, SlotState
-from raftchaos.model.probe_counts import CountsUnderFaults
-from raftchaos.model.runs import Run, RunStatus, Survival
-from raftchaos.model.tasks import Task
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explore.findings import (
     ArmResult,
     ExplorationEndReason,
     FaultSet,
@@ -30,6 +27,9 @@ from raftchaos.model.weak_spots import (
     Findings,
     WeakSpot,
 )
+from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.model.state.runs import Run, RunStatus, Survival
+from raftchaos.model.state.tasks import Task
 
 _HARMLESS: Final = (FaultSetState.HELD, FaultSetState.NEVER_TOGETHER)
 _COMPLETED: Final = (SlotState.SUCCEEDED, SlotState.OMITTED)

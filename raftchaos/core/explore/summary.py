@@ -19,7 +19,7 @@ from raftchaos.core.explore.endpoint import EndpointState
 from raftchaos.core.explore.evidence import SCREENING_TRIALS, SetEvidence
 from raftchaos.core.explore.fault_sets import SearchSpace
 from raftchaos.core.explore.request_rates import MIN_PARTICIPANT_RATE
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explore.findings import (
     FaultSet,
     FaultSetResult,
     FaultSetState,

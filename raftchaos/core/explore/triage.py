@@ -18,7 +18,7 @@ from raftchaos.core.explore.fault_sets import FaultSetIndex, SearchSpace, is_sub
 from raftchaos.core.explore.messages import ResponseClass
 from raftchaos.core.explore.outcome_history import OutcomeHistory
 from raftchaos.core.explore.trial_tracker import Trial
-from raftchaos.model.weak_spots import FaultSet
+from raftchaos.model.explore.findings import FaultSet
 
 _MAX_PENDING_FAILURES: Final = 32
 _MIN_ODDS_TO_DIAGNOSE: Final = 0.02

@@ -12,7 +12,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.explore.messages import ResponseClass, TrialOutcome, TrialReport, TrialToken
-from raftchaos.model.weak_spots import FaultSet
+from raftchaos.model.explore.findings import FaultSet
 
 _NODE_SILENCE_TIMEOUT_MS: Final = 5_000
 """Trials do not wait for the report of a node that has been silent for longer than this."""

@@ -17,7 +17,18 @@ from raftchaos.core.evaluation.verdict import Conclusion, aborted_for_steady_sta
 from raftchaos.core.explore import sequential
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
-from raftchaos.model.judged import Evaluation
+from raftchaos.model.explore.findings import (
+    Exploration,
+    ExplorationEndReason,
+    ExplorationRecord,
+    FaultSet,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    UndecidedReason,
+    fault_sets_to_settle,
+)
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
@@ -55,20 +66,9 @@ from raftchaos.model.reasons.search import (
     WeakSpotsFound,
 )
 from raftchaos.model.reasons.steady_state import SteadyStateReason
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
-from raftchaos.model.weak_spots import (
-    Exploration,
-    ExplorationEndReason,
-    ExplorationRecord,
-    FaultSet,
-    FaultSetResult,
-    FaultSetState,
-    Findings,
-    HeaderPropagation,
-    UndecidedReason,
-    fault_sets_to_settle,
-)
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 
 _MAX_NAMES: Final = 3
 """The number of proxies, endpoints or faults that a reason lists by name."""

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.roles import ASSIGNABLE_ROLES, Role
+from raftchaos.model.state.roles import ASSIGNABLE_ROLES, Role
 from raftchaos.records.record import Record, from_plain
 
 SOCKET: Final = "socket"
@@ -26,7 +26,7 @@ class Caller(Record, frozen=True):
     name: _Text
     """The name of the user, token or certificate."""
     role: _Text
-    """The caller's role; see `raftchaos.model.roles`."""
+    """The caller's role; see `raftchaos.model.state.roles`."""
     address: _Text
     """The caller's network address, or empty for the local Unix socket."""
     way: _Text

@@ -17,16 +17,16 @@ from msgspec import Raw, Struct, field
 
 from raftchaos.core.fsm.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.judged import BreachLocation, Evaluation
-from raftchaos.model.probe_counts import CountsUnderFaults
-from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.explore.findings import Findings
+from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason
-from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
-from raftchaos.model.roles import ASSIGNABLE_ROLES
-from raftchaos.model.runs import Survival
-from raftchaos.model.schedules import EpochMs, Freeze, Schedule
-from raftchaos.model.weak_spots import Findings
+from raftchaos.model.state.evaluation import BreachLocation, Evaluation
+from raftchaos.model.state.resolved import HookAt, Pod, ResolvedOrchestration
+from raftchaos.model.state.roles import ASSIGNABLE_ROLES
+from raftchaos.model.state.runs import Survival
+from raftchaos.model.state.schedules import EpochMs, Freeze, Schedule
 from raftchaos.records import record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record

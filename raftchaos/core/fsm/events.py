@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from raftchaos.model.events import Event
+from raftchaos.model.state.events import Event
 
 _MAX_EVENTS: Final = 10_000
 """How far back an event stream can be resumed."""

@@ -13,10 +13,10 @@ from raftchaos import limits
 from raftchaos.core.fsm.progress import slot_of
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.runs import ANY_NODE, Run, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.runs import ANY_NODE, Run, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.tasks import Task
 
 _STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
 

@@ -18,10 +18,10 @@ from raftchaos import limits
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.planning.targeting import selection_size
 from raftchaos.model.reasons.execution import RolloutPosition
-from raftchaos.model.resolved import Pod, ResolvedStep
-from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.resolved import Pod, ResolvedStep
+from raftchaos.model.state.runs import ANY_NODE, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.model.state.tasks import Task
 
 MIN_REMAINING_SECONDS: Final = 0.1
 """A run that is cut short with no more than this remaining counts as complete."""

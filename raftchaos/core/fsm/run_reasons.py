@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model import statuses
-from raftchaos.model.statuses import InterruptReason, ReasonCategory
+from raftchaos.model.state import statuses
+from raftchaos.model.state.statuses import InterruptReason, ReasonCategory
 
 PAUSED: Final = str(InterruptReason.PAUSE)
 NODE_FAILED: Final = str(InterruptReason.NODE_FAILED)

@@ -19,10 +19,10 @@ from raftchaos.core.fsm.invariants import check_integrity
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.errors import UnsupportedFormat
-from raftchaos.model.nodes import Node
-from raftchaos.model.runs import Run
-from raftchaos.model.schedules import Freeze, Schedule
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.schedules import Freeze, Schedule
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Record
 from raftchaos.records.record import pack as pack_record

@@ -10,10 +10,10 @@ from msgspec import Struct, field
 
 from raftchaos.core.fsm.access import Access
 from raftchaos.core.fsm.notices import Notice
-from raftchaos.model.nodes import Node
-from raftchaos.model.runs import Run, RunId
-from raftchaos.model.schedules import Freeze, Schedule
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.runs import Run, RunId
+from raftchaos.model.state.schedules import Freeze, Schedule
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, Record
 
 

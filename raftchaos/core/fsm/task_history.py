@@ -33,13 +33,13 @@ from raftchaos.model.api.report import (
     TrafficPeriod,
     TrafficPhase,
 )
-from raftchaos.model.for_people import redact_experiment, redact_findings
-from raftchaos.model.probe_failure_messages import describe_failure
-from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.probes import traffic
-from raftchaos.model.resolved import ResolvedProbe
-from raftchaos.model.runs import Run
-from raftchaos.model.tasks import Task
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.redaction import redact_experiment, redact_findings
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, Record
 
 _TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")

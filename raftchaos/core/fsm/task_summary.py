@@ -21,14 +21,14 @@ from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
-from raftchaos.model.judged import Evaluation
-from raftchaos.model.proxy_faults import EXPLORE
+from raftchaos.model.explore.findings import Exploration, Findings
+from raftchaos.model.faults.proxy import EXPLORE
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import ANY_NODE, AWAY_MS_COUNTER, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
-from raftchaos.model.weak_spots import Exploration, Findings
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.runs import ANY_NODE, AWAY_MS_COUNTER, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus, Verdict
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
 NOT_REACHED: Final = "notReached"

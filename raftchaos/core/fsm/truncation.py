@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.fsm.results import clip
-from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.sentences import describe, describe_explanation
+from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.records.record import pack
 
 _FRAMING_BYTES: Final = 24

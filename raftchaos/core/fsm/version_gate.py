@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from raftchaos.core.fsm import commands
 from raftchaos.core.fsm.results import join_names
 from raftchaos.errors import Refused
-from raftchaos.model.nodes import Node
+from raftchaos.model.state.nodes import Node
 
 _VERSION_PATTERN = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 

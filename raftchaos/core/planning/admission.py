@@ -22,13 +22,13 @@ from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning import capability, targeting
 from raftchaos.hints import Hint, InspectWith
-from raftchaos.model.nodes import Node
-from raftchaos.model.probe_failures import MAX_FAILURE_BYTES
-from raftchaos.model.resolved import AssertionKind, HookAt, OnNoTargets, ResolvedOrchestration
-from raftchaos.model.runs import Run
-from raftchaos.model.schedules import Schedule
-from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.tasks import Task
+from raftchaos.model.probes.failures import MAX_FAILURE_BYTES
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import AssertionKind, HookAt, OnNoTargets, ResolvedOrchestration
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.schedules import Schedule
+from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import pack
 
 _TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")

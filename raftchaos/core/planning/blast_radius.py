@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from raftchaos.core.fsm.results import join_names
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.model.resolved import ResolvedFault
-from raftchaos.model.runs import Run
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.state.runs import Run
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.tasks import Task
 
 
 def runs_in_blast_radius(state: ClusterState) -> list[Run]:

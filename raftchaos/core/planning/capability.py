@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos.core.fsm.results import join_names
-from raftchaos.model.nodes import Node
-from raftchaos.model.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 
 PROXY_FAULT_TYPES: Final = frozenset({"latency", "http_error", "reset_peer"})
 """The faults that apply to all of a node's proxies if `proxy` is not set, and so need at least one.

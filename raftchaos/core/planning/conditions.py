@@ -9,9 +9,9 @@ from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.verdict import effect_count
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.planning.estimate import step_status
-from raftchaos.model.conditions import EarlierStep
-from raftchaos.model.conditions import evaluate_condition as holds
-from raftchaos.model.judged import StoredProbeSummary
+from raftchaos.model.spec.conditions import EarlierStep
+from raftchaos.model.spec.conditions import evaluate_condition as holds
+from raftchaos.model.state.evaluation import StoredProbeSummary
 
 
 def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> bool | None:

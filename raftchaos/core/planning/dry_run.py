@@ -29,11 +29,11 @@ from raftchaos.model.api.tasks import (
     RefusalView,
     SearchStage,
 )
-from raftchaos.model.for_people import fault_view, redact_load
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import TOUCHED_COUNTER, Run, RunId, RunStatus, Survival
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.redaction import fault_view, redact_load
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.runs import TOUCHED_COUNTER, Run, RunId, RunStatus, Survival
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain
 
 DRY_RUN_TASK_ID = "preview"

@@ -7,9 +7,9 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from raftchaos.core.fsm.progress import FAILING_STATES, UNSETTLED_STATES, Progress, SlotState, slots
-from raftchaos.model.runs import Run, RunStatus
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.runs import Run, RunStatus
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 
 _MIN_DURATION_SECONDS = 0.001  # Steps without a duration must not cause a division by zero.
 

@@ -11,11 +11,11 @@ from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import CallHooks, Command, FinishTask, PlanRuns, WindDownTask
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.planning.modes import PlanningRound
-from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.execution import StartHookFailed
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import HookAt
-from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.resolved import HookAt
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 
 _END_HOOK_TIMEOUT_SECONDS: Final = 300.0
 """How long a task waits for its end hooks. There may be no node left that can call them."""

@@ -35,13 +35,13 @@ from raftchaos.core.fsm.progress import FAILING_STATES, UNSETTLED_STATES, Progre
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning import capability
 from raftchaos.core.planning.conditions import evaluate_condition
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.problems import ExpressionError
 from raftchaos.model.reasons.execution import ConditionNotEvaluated
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import AssertionKind, ProbePhase, ResolvedStep
-from raftchaos.model.runs import ANY_NODE, Run
-from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.model.schema.errors import ExpressionError
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedStep
+from raftchaos.model.state.runs import ANY_NODE, Run
+from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.records.record import MAX_INT64
 
 

@@ -22,10 +22,10 @@ from raftchaos.core.planning.hooks import gate_on_hooks
 from raftchaos.core.planning.modes import PlanningRound, next_commands, plan_finish, skip_reason
 from raftchaos.model.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import HookAt, ProbePhase
-from raftchaos.model.runs import ANY_NODE, Run, RunStatus, Survival
-from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.resolved import HookAt, ProbePhase
+from raftchaos.model.state.runs import ANY_NODE, Run, RunStatus, Survival
+from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.model.state.tasks import Task
 
 _EMPTY_EVALUATOR = Evaluator()
 

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 
 from raftchaos import limits
 from raftchaos.core.planning.targeting import matches
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import SourcePolicy, TargetRule
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import SourcePolicy, TargetRule
+from raftchaos.model.state.tasks import Task
 
 
 class ProbeAssignmentCache:

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from raftchaos import limits
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import PodRule, ResolvedOrchestration, SafetyLimits, TargetRule
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import PodRule, ResolvedOrchestration, SafetyLimits, TargetRule
+from raftchaos.model.state.statuses import CoordinationMode
 
 
 @dataclass(frozen=True, slots=True)

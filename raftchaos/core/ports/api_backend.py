@@ -25,9 +25,9 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
-from raftchaos.model.events import Event
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.state.events import Event
+from raftchaos.model.state.resolved import ResolvedOrchestration
 
 LAST_EVENT_NUMBER = 2**31 - 1
 """An upper bound on event numbers. An `EventId` with this number comes after all events of its index."""

@@ -18,7 +18,7 @@ from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.model.api.cluster import Quorum
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.model.resolved import ResolvedStep
+from raftchaos.model.state.resolved import ResolvedStep
 
 
 class CommittedEntry(NamedTuple):

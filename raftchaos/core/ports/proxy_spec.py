@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from msgspec import Meta
 
 from raftchaos.address import parse_address, parse_port_range, parse_service
-from raftchaos.model.pod_probes import KubeletProbe
+from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.records.record import Record
 
 NODE_LEASE: Final = "node"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftchaos.model.parameters import Pulse
-from raftchaos.model.resolved import ResolvedStep
+from raftchaos.model.faults.base import Pulse
+from raftchaos.model.state.resolved import ResolvedStep
 
 Interval = tuple[int, int]
 """The start and end of an interval in which a fault was active, in milliseconds."""

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftchaos.core.stats.active_intervals import Interval, merge_intervals
-from raftchaos.model.judged import ResponseTimePercentiles
-from raftchaos.model.runs import Run
+from raftchaos.model.state.evaluation import ResponseTimePercentiles
+from raftchaos.model.state.runs import Run
 
 _BEFORE: Final = 0
 _DURING: Final = 1

@@ -15,8 +15,8 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Record
 
 _MAX_REPORTED_RANGES: Final = 2

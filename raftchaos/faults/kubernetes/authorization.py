@@ -31,13 +31,13 @@ from raftchaos.kubernetes import (
     in_cluster_url,
     is_allowed,
 )
-from raftchaos.model.mandate import Impersonation
-from raftchaos.model.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.part import SpecModel
+from raftchaos.model.faults.base import Parameters
 from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.probes.base import find_hosts
-from raftchaos.model.resolved import ResolvedOrchestration, ResolvedStep
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
 
 Address = IPv4Address | IPv6Address
 

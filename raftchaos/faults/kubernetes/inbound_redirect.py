@@ -38,9 +38,9 @@ from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spe
 from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.identity import pod_certificates
-from raftchaos.model.pod_probes import KubeletProbe
-from raftchaos.model.resolved import Pod
-from raftchaos.model.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.kubelet_probes import KubeletProbe
+from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 from raftchaos.threads import run_blocking
 
 _MANGLE_PRIORITY: Final = -150

@@ -1,6 +1,6 @@
 """The `node_cordon` fault, which marks a Kubernetes node as unschedulable.
 
-Its parameters are defined in `raftchaos.model.faults.node_cordon`.
+Its parameters are defined in `raftchaos.model.faults.host.node_cordon`.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange
 from raftchaos.kubernetes import Kubernetes
-from raftchaos.model.faults.node_cordon import FAULT, NodeCordonParameters
-from raftchaos.model.parameters import Parameters
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.faults.host.node_cordon import FAULT, NodeCordonParameters
 
 P = TypeVar("P", bound=Parameters)
 

@@ -1,6 +1,6 @@
 """The `node_drain` fault, which cordons a Kubernetes node and evicts its pods.
 
-Its parameters are defined in `raftchaos.model.faults.node_drain`.
+Its parameters are defined in `raftchaos.model.faults.host.node_drain`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from raftchaos.errors import ApiServerFailed
 from raftchaos.faults.base import EndedInjections, Host
 from raftchaos.faults.kubernetes.node_cordon import Cordon
 from raftchaos.kubernetes import Json, Kubernetes, consent_annotation, in_cluster_url
-from raftchaos.model.faults.node_drain import FAULT, NodeDrainParameters
-from raftchaos.model.names import FORBIDDEN_NAMESPACE
+from raftchaos.model.faults.host.node_drain import FAULT, NodeDrainParameters
+from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE
 from raftchaos.threads import run_blocking
 
 _EVICTION_RETRY_SECONDS: Final = 5.0

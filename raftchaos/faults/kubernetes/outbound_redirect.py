@@ -24,7 +24,7 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK, TcpSocket
-from raftchaos.model.resolved import Pod
+from raftchaos.model.state.resolved import Pod
 from raftchaos.threads import run_blocking
 
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")

@@ -1,6 +1,6 @@
 """The `pod_failure` fault, which stops pods by giving their containers an invalid image.
 
-Its parameters are defined in `raftchaos.model.faults.pod_failure`.
+Its parameters are defined in `raftchaos.model.faults.host.pod_failure`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod, pod_api_path
 from raftchaos.faults.kubernetes.remote_journal import INVALID_IMAGE
 from raftchaos.kubernetes import Kubernetes
-from raftchaos.model.faults.pod_failure import FAULT, PodFailureParameters
+from raftchaos.model.faults.host.pod_failure import FAULT, PodFailureParameters
 
 
 class PodFailure(PatchFault[PodFailureParameters]):

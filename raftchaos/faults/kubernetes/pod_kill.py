@@ -1,6 +1,6 @@
 """The `pod_kill` fault, which deletes pods.
 
-Its parameters are defined in `raftchaos.model.faults.pod_kill`. Pods that have the same controller, such as a
+Its parameters are defined in `raftchaos.model.faults.host.pod_kill`. Pods that have the same controller, such as a
 ReplicaSet, are called siblings here.
 """
 
@@ -17,8 +17,8 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, consent_annotation, controller_of, in_cluster_url
-from raftchaos.model.faults.pod_kill import FAULT, PodKillParameters
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.host.pod_kill import FAULT, PodKillParameters
+from raftchaos.model.state.resolved import Pod
 from raftchaos.threads import run_blocking
 
 

@@ -16,8 +16,8 @@ from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, in_cluster_url
-from raftchaos.model.resolved import Pod
-from raftchaos.model.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
+from raftchaos.model.state.resolved import Pod
+from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
 from raftchaos.threads import DedicatedThread
 
 _POLL_SECONDS: Final = 1.0

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
 from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.model.pod_probes import KubeletProbe
+from raftchaos.model.kubelet_probes import KubeletProbe
 
 
 @dataclass(slots=True)

@@ -1,6 +1,6 @@
 """The `scale` fault, which changes the replica count of a workload.
 
-Its parameters are defined in `raftchaos.model.faults.scale`.
+Its parameters are defined in `raftchaos.model.faults.host.scale`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod
 from raftchaos.kubernetes import Kubernetes, controller_of
-from raftchaos.model.faults.scale import FAULT, ScaleParameters
+from raftchaos.model.faults.host.scale import FAULT, ScaleParameters
 
 _RESOURCE_BY_KIND: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "ReplicaSet": "replicasets"}
 

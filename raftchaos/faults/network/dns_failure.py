@@ -1,6 +1,6 @@
 """The `dns_failure` fault, which makes DNS lookups time out or fail.
 
-Its parameters are defined in `raftchaos.model.faults.dns_failure`.
+Its parameters are defined in `raftchaos.model.faults.host.dns_failure`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.network import self_isolation_check
 from raftchaos.faults.network.nft_fault import NftFault
 from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, drop_action, reject_action
-from raftchaos.model.faults.dns_failure import FAULT, DnsFailureParameters
+from raftchaos.model.faults.host.dns_failure import FAULT, DnsFailureParameters
 
 DNS_PORTS: Final = ((53, 53), (853, 853))
 """DNS (RFC 1035) and DNS over TLS (RFC 7858)."""

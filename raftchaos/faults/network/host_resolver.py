@@ -13,7 +13,7 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.ruleset import Network
-from raftchaos.model.parameters.network import parse_network
+from raftchaos.model.faults.network_base import parse_network
 
 _MAX_ADDRESSES: Final = 1_000  # The limit on the addresses that one injection accumulates.
 _REFRESH_INTERVAL_SECONDS: Final = 5.0

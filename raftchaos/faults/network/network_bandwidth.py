@@ -1,6 +1,6 @@
 """The `network_bandwidth` fault, which limits the bandwidth of an interface.
 
-Its parameters are defined in `raftchaos.model.faults.network_bandwidth`.
+Its parameters are defined in `raftchaos.model.faults.host.network_bandwidth`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.nft_fault import TargetLocation
 from raftchaos.faults.network.ruleset import PacketAction, classifying_statements, policing_statements
 from raftchaos.faults.network.tc_fault import TcFault
-from raftchaos.model.faults.network_bandwidth import FAULT, NetworkBandwidthParameters
+from raftchaos.model.faults.host.network_bandwidth import FAULT, NetworkBandwidthParameters
 from raftchaos.threads import run_blocking
 
 _INCOMING_BURST_BYTES: Final = 65_536

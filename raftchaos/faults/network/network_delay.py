@@ -1,6 +1,6 @@
 """The `netem_parameters` fault, which delays outgoing packets.
 
-Its parameters are defined in `raftchaos.model.faults.network_delay`.
+Its parameters are defined in `raftchaos.model.faults.host.network_delay`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from raftchaos.faults.network import tc
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.ruleset import PacketAction, classifying_statements
 from raftchaos.faults.network.tc_fault import TcFault
-from raftchaos.model.faults.network_delay import FAULT, NetworkDelayParameters
+from raftchaos.model.faults.host.network_delay import FAULT, NetworkDelayParameters
 
 
 class NetworkDelay(TcFault[NetworkDelayParameters]):

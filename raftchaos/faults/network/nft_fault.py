@@ -33,9 +33,9 @@ from raftchaos.faults.network.nftables import NamespacedScript, install_rules, r
 from raftchaos.faults.network.ruleset import Network, PacketAction, PacketMatch
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.model.faults import FaultType
-from raftchaos.model.parameters.network import NamespaceParameters, NetworkParameters, port_range
-from raftchaos.model.safety import SELF_HARM
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.network_base import NamespaceParameters, NetworkParameters, port_range
+from raftchaos.model.spec.safety import SELF_HARM
 from raftchaos.threads import Batcher, run_blocking
 
 P = TypeVar("P", bound=NamespaceParameters)

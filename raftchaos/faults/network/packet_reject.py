@@ -1,6 +1,6 @@
 """The `packet_reject` fault, which uses nftables to reject packets with an error to the sender.
 
-Its parameters are defined in `raftchaos.model.faults.packet_reject`.
+Its parameters are defined in `raftchaos.model.faults.host.packet_reject`.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from raftchaos.faults.base import Host
 from raftchaos.faults.network.nft_fault import PacketFilterFault
 from raftchaos.faults.network.ruleset import reject_action
-from raftchaos.model.faults.packet_reject import FAULT, PacketRejectParameters
+from raftchaos.model.faults.host.packet_reject import FAULT, PacketRejectParameters
 
 
 def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:

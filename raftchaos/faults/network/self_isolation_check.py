@@ -14,7 +14,7 @@ from typing import Final
 from raftchaos.address import parse_address
 from raftchaos.errors import Refused
 from raftchaos.faults.network.ruleset import PacketMatch, Ports
-from raftchaos.model.safety import DISARM_HINT
+from raftchaos.model.spec.safety import DISARM_HINT
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))

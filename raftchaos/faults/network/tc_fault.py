@@ -17,8 +17,8 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, TargetLocation, build_packet_match
 from raftchaos.faults.network.ruleset import Network, PacketMatch
 from raftchaos.faults.network.tc import ForeignQdiscError
-from raftchaos.model.faults import FaultType
-from raftchaos.model.parameters.network import NetworkParameters
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.network_base import NetworkParameters
 from raftchaos.threads import run_blocking
 
 P = TypeVar("P", bound=NetworkParameters)

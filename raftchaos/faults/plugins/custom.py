@@ -1,6 +1,6 @@
 """The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
 
-Its parameters are defined in `raftchaos.model.faults.custom`.
+Its parameters are defined in `raftchaos.model.faults.host.custom`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftchaos.faults.plugins import executables
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.stress import process_tree
-from raftchaos.model.faults.custom import FAULT, CustomParameters
+from raftchaos.model.faults.host.custom import FAULT, CustomParameters
 from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.plugin_files import validate_executable
 from raftchaos.threads import run_blocking

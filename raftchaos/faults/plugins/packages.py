@@ -17,7 +17,7 @@ from raftchaos.errors import RevertFailed
 from raftchaos.faults import PLUGIN_MODULES
 
 if TYPE_CHECKING:
-    from raftchaos.model.parameters import FaultType
+    from raftchaos.model.faults.base import FaultType
 
 ENTRY_POINT_GROUP: Final = "raftchaos.faults"
 log = logging.getLogger(__name__)
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 def load() -> dict[str, str]:
     """Register the faults of installed packages, and return the error for each that failed. This is idempotent."""
-    from raftchaos.model.faults import FAULTS
+    from raftchaos.model.faults.catalog import FAULTS
 
     errors: dict[str, str] = {}
     for entry_point in sorted(entry_points(group=ENTRY_POINT_GROUP)):
@@ -53,8 +53,8 @@ def find_undo_handler(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
 
 def _load_fault_type(entry_point: EntryPoint) -> FaultType:
     from raftchaos.faults.runtime.capabilities import REQUIREMENTS
-    from raftchaos.model.faults import FAULTS
-    from raftchaos.model.parameters import FaultType
+    from raftchaos.model.faults.base import FaultType
+    from raftchaos.model.faults.catalog import FAULTS
 
     module = importlib.import_module(entry_point.value)
     fault_type = module.FAULT

@@ -1,6 +1,6 @@
 """The `process_kill` fault, which sends a signal to processes.
 
-Its parameters are defined in `raftchaos.model.faults.process_kill`.
+Its parameters are defined in `raftchaos.model.faults.host.process_kill`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from raftchaos.faults.process import selector, signals
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.model.faults.process_kill import FAULT, ProcessKillParameters
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.host.process_kill import FAULT, ProcessKillParameters
+from raftchaos.model.state.resolved import Pod
 
 PID_TARGET: Final = "process"
 """The kind of a `process:<pid>` target, which stands for exactly one process."""

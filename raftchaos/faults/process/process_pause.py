@@ -1,6 +1,6 @@
 """The `process_pause` fault, which suspends processes with SIGSTOP and resumes them with SIGCONT.
 
-Its parameters are defined in `raftchaos.model.faults.process_pause`.
+Its parameters are defined in `raftchaos.model.faults.host.process_pause`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raftchaos.faults.base import CatalogueFault, EndedInjections, Host, NodeCon
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.process import selector, undo
 from raftchaos.faults.process.procfs import ProcessHandle, read_process
-from raftchaos.model.faults.process_pause import FAULT, ProcessPauseParameters
+from raftchaos.model.faults.host.process_pause import FAULT, ProcessPauseParameters
 
 _STOP_TIMEOUT_SECONDS: Final = 0.5
 """The time that a process may take to stop, since its threads first finish their work in the kernel."""

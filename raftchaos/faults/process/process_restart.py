@@ -1,7 +1,7 @@
 """The `process_restart` fault, which restarts a service through systemd or an operator's command.
 
 The command's success is not taken as proof: only processes that have exited count as restarted. The parameters are
-defined in `raftchaos.model.faults.process_restart`.
+defined in `raftchaos.model.faults.host.process_restart`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from raftchaos.faults.process.procfs import ProcessStatus
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime import capabilities
 from raftchaos.hints import InspectWith
-from raftchaos.model.faults.process_restart import FAULT, ProcessRestartParameters
+from raftchaos.model.faults.host.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.plugin_files import plugin_executable
 

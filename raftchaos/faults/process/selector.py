@@ -17,8 +17,8 @@ from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, iter_p
 from raftchaos.faults.stress import process_tree
 from raftchaos.files import read_regular_file
 from raftchaos.hints import InspectWith
-from raftchaos.model.parameters.selection import ProcessSelection
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.process_selector import ProcessSelection
+from raftchaos.model.state.resolved import Pod
 from raftchaos.patterns import matches_shell_pattern
 from raftchaos.subprocesses import starting
 

@@ -18,13 +18,12 @@ from raftchaos.faults.base import CatalogueFault, EndedInjections, Fault, Host, 
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
 from raftchaos.hints import RunCommand
-from raftchaos.model.described import explain_protocol_mismatch
-from raftchaos.model.faults import FaultType
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.parameters.proxied import ConnectionOrRequestParameters, ProxyParameters
-from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET
-from raftchaos.model.proxy_faults import proxy_fault_type
-from raftchaos.model.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.catalog_text import explain_protocol_mismatch
+from raftchaos.model.faults.base import FaultType, Parameters
+from raftchaos.model.faults.proxy import proxy_fault_type
+from raftchaos.model.faults.proxy_base import ConnectionOrRequestParameters, ProxyParameters
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
+from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 
 
 class ProxyFault(CatalogueFault[ProxyParameters]):

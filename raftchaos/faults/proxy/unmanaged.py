@@ -31,8 +31,8 @@ from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection, fault_seed
 from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX
-from raftchaos.model.proxy_faults import proxy_fault_type
-from raftchaos.model.runs import PROXY_TARGET_PREFIX
+from raftchaos.model.faults.proxy import proxy_fault_type
+from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 
 _RENEWAL_INTERVAL_SECONDS: Final = 0.5
 """How often the main process renews `MAIN_LEASE`."""

@@ -20,9 +20,9 @@ from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.process import pods, procfs, selector, systemd
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import iter_processes, with_descendants
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.parameters.network import NamespaceParameters, NetworkParameters, port_range
-from raftchaos.model.parameters.selection import ProcessSelection
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.faults.network_base import NamespaceParameters, NetworkParameters, port_range
+from raftchaos.model.faults.process_selector import ProcessSelection
 
 RadiusFinder = Callable[[str, Parameters, NodeContext], "TargetBlastRadius"]
 """Computes the blast radius of one kind of target from its name, the fault's parameters and the node."""

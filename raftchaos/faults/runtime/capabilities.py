@@ -223,4 +223,4 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
         Requirement("faketime", "libfaketime", "install the package libfaketime", _check_faketime),
     )
 }
-"""All requirements, by the names that the faults in `raftchaos.model.faults` use."""
+"""All requirements, by the names that the faults in `raftchaos.model.faults.catalog` use."""

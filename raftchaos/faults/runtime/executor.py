@@ -44,9 +44,9 @@ from raftchaos.faults.runtime.monitor import ReplacementMonitor, find_ended_faul
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
 from raftchaos.model.api.faults import ObservedFault
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.proxy_faults import INTERNAL_FAULTS
-from raftchaos.model.resolved import ResolvedStep
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import INTERNAL_FAULTS
+from raftchaos.model.state.resolved import ResolvedStep
 from raftchaos.threads import run_blocking
 
 _CLOCK_POLL_SECONDS: Final = 0.5

@@ -19,10 +19,10 @@ from raftchaos.faults.journal.records import Effects, UndoStep
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
-from raftchaos.model.described import describe_missed_traffic, explain_no_effect
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.parameters import TIMING_PARAMETERS, Parameters
-from raftchaos.model.resolved import MAX_SEED
+from raftchaos.model.catalog_text import describe_missed_traffic, explain_no_effect
+from raftchaos.model.faults.base import TIMING_PARAMETERS, Parameters
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.state.resolved import MAX_SEED
 
 _PERMIT_POLL_SECONDS: Final = 0.1
 """How often an injection in progress checks whether it was halted or canceled."""

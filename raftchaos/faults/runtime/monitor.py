@@ -25,8 +25,8 @@ from raftchaos.faults.process import pods
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.model.resolved import Pod, ResolvedStep
-from raftchaos.model.runs import AWAY_MS_COUNTER, RunId
+from raftchaos.model.state.resolved import Pod, ResolvedStep
+from raftchaos.model.state.runs import AWAY_MS_COUNTER, RunId
 from raftchaos.threads import run_blocking
 
 log = logging.getLogger(__name__)

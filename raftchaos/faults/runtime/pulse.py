@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftchaos.model.parameters import Every, Pulse
+from raftchaos.model.faults.base import Every, Pulse
 
 
 class Beat(NamedTuple):

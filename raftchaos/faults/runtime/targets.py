@@ -18,8 +18,8 @@ from raftchaos.faults.base import Fault, NodeContext
 from raftchaos.faults.proxy.managed import find_tls_passthrough_proxies
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import TargetReporter
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.resolved import ResolvedStep
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.state.resolved import ResolvedStep
 
 T = TypeVar("T")
 

@@ -23,9 +23,8 @@ from raftchaos.faults.process import pods, selector
 from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
-from raftchaos.model.faults import FaultType
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.base import FaultType, Parameters
+from raftchaos.model.state.resolved import Pod
 from raftchaos.subprocesses import starting
 from raftchaos.threads import run_blocking
 

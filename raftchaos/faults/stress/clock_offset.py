@@ -1,6 +1,6 @@
 """The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
 
-Its parameters are defined in `raftchaos.model.faults.clock_offset`.
+Its parameters are defined in `raftchaos.model.faults.host.clock_offset`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.process.selector import make_target_name as shortened
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.stress.base import StressorFault
-from raftchaos.model.faults.clock_offset import FAULT, ClockOffsetParameters
+from raftchaos.model.faults.host.clock_offset import FAULT, ClockOffsetParameters
 from raftchaos.subprocesses.plugin_files import plugin_executable
 
 

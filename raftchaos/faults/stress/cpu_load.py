@@ -1,6 +1,6 @@
 """The `cpu_load` fault, which keeps CPUs busy.
 
-Its parameters are defined in `raftchaos.model.faults.cpu_load`.
+Its parameters are defined in `raftchaos.model.faults.host.cpu_load`.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
-from raftchaos.model.faults.cpu_load import FAULT, CpuLoadParameters
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.host.cpu_load import FAULT, CpuLoadParameters
+from raftchaos.model.state.resolved import Pod
 
 
 class CpuLoad(StressorFault[CpuLoadParameters]):

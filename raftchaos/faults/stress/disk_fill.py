@@ -1,6 +1,6 @@
 """The `disk_fill` fault, which fills a file system.
 
-Its parameters are defined in `raftchaos.model.faults.disk_fill`.
+Its parameters are defined in `raftchaos.model.faults.host.disk_fill`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
-from raftchaos.model.faults.disk_fill import FAULT, DiskFillParameters
-from raftchaos.model.safety import DISARM_HINT, SELF_HARM
+from raftchaos.model.faults.host.disk_fill import FAULT, DiskFillParameters
+from raftchaos.model.spec.safety import DISARM_HINT, SELF_HARM
 
 _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 

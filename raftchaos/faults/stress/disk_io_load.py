@@ -1,6 +1,6 @@
 """The `disk_io_load` fault, which keeps a disk busy.
 
-Its parameters are defined in `raftchaos.model.faults.disk_io_load`.
+Its parameters are defined in `raftchaos.model.faults.host.disk_io_load`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import filesystems, headroom
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
-from raftchaos.model.faults.disk_io_load import FAULT, DiskIoLoadParameters
+from raftchaos.model.faults.host.disk_io_load import FAULT, DiskIoLoadParameters
 
 
 class DiskIoLoad(StressorFault[DiskIoLoadParameters]):

@@ -1,6 +1,6 @@
 """The `disk_throttle` fault, which limits the disk I/O of processes through `io.max` of cgroup v2.
 
-Its parameters are defined in `raftchaos.model.faults.disk_throttle`.
+Its parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raftchaos.faults.process import selector
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import cgroups, undo
-from raftchaos.model.faults.disk_throttle import FAULT, DiskThrottleParameters
+from raftchaos.model.faults.host.disk_throttle import FAULT, DiskThrottleParameters
 
 
 @dataclass(frozen=True, slots=True)

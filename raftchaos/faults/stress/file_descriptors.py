@@ -1,7 +1,7 @@
 """The `file_descriptors` fault, which keeps processes from opening more files.
 
 It either lowers the RLIMIT_NOFILE of selected processes or uses up the host's descriptors. Its parameters are defined
-in `raftchaos.model.faults.file_descriptors`.
+in `raftchaos.model.faults.host.file_descriptors`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from raftchaos.faults.process import selector
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
 from raftchaos.faults.stress import headroom, process_tree, undo
 from raftchaos.faults.stress.base import StressorFault
-from raftchaos.model.faults.file_descriptors import FAULT, FileDescriptorsParameters
+from raftchaos.model.faults.host.file_descriptors import FAULT, FileDescriptorsParameters
 from raftchaos.threads import run_blocking
 
 _HOST_TARGET: Final = "descriptors"

@@ -1,6 +1,6 @@
 """The `memory_pressure` fault, which allocates memory and holds it.
 
-Its parameters are defined in `raftchaos.model.faults.memory_pressure`.
+Its parameters are defined in `raftchaos.model.faults.host.memory_pressure`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
 from raftchaos.faults.stress.sizes import format_bytes
 from raftchaos.faults.stress.stressors.memory import MIN_CHUNK_BYTES
-from raftchaos.model.faults.memory_pressure import FAULT, MemoryPressureParameters
-from raftchaos.model.resolved import Pod
+from raftchaos.model.faults.host.memory_pressure import FAULT, MemoryPressureParameters
+from raftchaos.model.state.resolved import Pod
 
 
 class MemoryPressure(StressorFault[MemoryPressureParameters]):

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.api.parts import ApiObject, ApiRequestBody, ApiResponse, CertificateRequestPem, Flag, Name
+from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, CertificateRequestPem, Flag, Name
 
 _LifetimeSeconds = Annotated[
     Annotated[float, Meta(gt=0, le=limits.MAX_TOKEN_LIFETIME)] | None,

@@ -7,7 +7,7 @@ from typing import Literal
 
 from msgspec import field
 
-from raftchaos.model.api.parts import ApiObject, ApiResponse
+from raftchaos.model.api.base import ApiObject, ApiResponse
 
 
 class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):

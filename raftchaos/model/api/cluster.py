@@ -9,8 +9,7 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.api.parts import (
+from raftchaos.model.api.base import (
     END_OF_TEXT,
     Address,
     ApiObject,
@@ -22,7 +21,8 @@ from raftchaos.model.api.parts import (
     Reason,
     ShortText,
 )
-from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.api.faults import ActiveFault
+from raftchaos.model.state.nodes import NodeStatus
 
 
 class Quorum(ApiObject, frozen=True, omit_defaults=True):

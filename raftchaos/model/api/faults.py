@@ -9,7 +9,7 @@ from msgspec.structs import force_setattr
 
 from raftchaos import limits
 from raftchaos.address import parse_address, parse_port_range, parse_service
-from raftchaos.model.api.parts import END_OF_TEXT, Address, ApiObject, ApiRequestBody, ApiResponse
+from raftchaos.model.api.base import END_OF_TEXT, Address, ApiObject, ApiRequestBody, ApiResponse
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
 TOXIPROXY_RUN_PREFIX: Final = "toxiproxy:"

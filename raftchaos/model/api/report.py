@@ -11,11 +11,11 @@ from typing import Literal
 from msgspec import field
 
 from raftchaos.model.api.analytics import Anomaly
+from raftchaos.model.api.base import ApiObject, ApiResponse, MissingNode
 from raftchaos.model.api.faults import OperationView
-from raftchaos.model.api.parts import ApiObject, ApiResponse, MissingNode
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.probe_failures import ProbeFailure
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TaskPeriod = Literal["before", "faults", "after"]
 """The time before the first fault of a task, from then until its last fault ended, or after that."""

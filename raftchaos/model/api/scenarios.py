@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.api.parts import ApiObject, ApiResponse
+from raftchaos.model.api.base import ApiObject, ApiResponse
 
 
 class Template(ApiObject, frozen=True):

@@ -6,9 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.api.parts import ApiObject, ApiRequestBody, ApiResponse, Reason, ShortText
+from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason, ShortText
 from raftchaos.model.api.tasks import TaskId
-from raftchaos.model.statuses import ConcurrencyPolicy
+from raftchaos.model.state.statuses import ConcurrencyPolicy
 from raftchaos.records.record import MAX_INT64
 
 TimestampMs = Annotated[int, Meta(ge=0, le=MAX_INT64, description="milliseconds since 1970-01-01 UTC")]

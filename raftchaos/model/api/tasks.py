@@ -7,12 +7,12 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.api.parts import ApiObject, ApiRequestBody, ApiResponse, Reason
-from raftchaos.model.mandate import Impersonation
-from raftchaos.model.parameters.common import CommonParameters
-from raftchaos.model.runs import Effect, RunStatus
-from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
-from raftchaos.model.weak_spots import Exploration, Findings
+from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason
+from raftchaos.model.explore.findings import Exploration, Findings
+from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.runs import Effect, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
 
 _SCHEMA_REF_PREFIX: Final = "#/components/schemas/"
 _REFERENCED_DOCUMENT_SCHEMA: Final = {

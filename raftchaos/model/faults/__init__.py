@@ -1,36 +1,17 @@
-"""The catalog of all built-in fault types, `FAULTS`.
+"""The declarations of all fault types: their names, their parameters and the rules that make those valid.
 
-Each fault is declared in a module that is named after it. The catalog lists those modules, and imports one only when
-its entry is needed.
+A *fault type* is declared by a module that is named after it. The module defines a parameter class, whose docstring
+and field descriptions users see in the JSON schema, and `FAULT`, the type's entry in the *catalog*. A *continuous*
+fault stays active until it is reverted. A *one-shot* fault, such as killing a process, cannot be reverted.
 
-The entries describe what documents may contain. The implementations are in `raftchaos.faults` and
-`raftchaos.proxy.faults`.
+- `catalog` maps each type's name to its entry.
+- `base` defines `FaultType` and the base classes of all parameters.
+- `host` declares the faults that act on a machine or on Kubernetes. They build on `network_base` (which packets),
+  `process_selector` (which processes) and `plugin_command` (which executable).
+- `proxy` declares the faults that a proxy injects into traffic. They build on `proxy_base` (which connections and
+  requests) and `sql_base` (which statements).
+- `provider_errors` holds the error responses of well-known APIs, which `http_error` can imitate.
+
+Nothing here injects a fault, so the command line can validate a document without loading the implementations. Those
+are in `raftchaos.faults` and `raftchaos.proxy.faults`.
 """
-
-from __future__ import annotations
-
-from collections import UserDict
-from importlib import import_module
-from pkgutil import iter_modules
-from typing import Final
-
-from raftchaos.model.parameters import FaultParameters, FaultType, OneShotParameters, Parameters
-from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
-
-
-class _LazyCatalog(UserDict[str, FaultType]):
-    """A mapping that imports each fault's module on first access, because a document uses only a few faults."""
-
-    def __getitem__(self, name: str) -> FaultType:
-        fault: FaultType | None = self.data[name]
-        if fault is None:
-            fault = proxy_fault_type(name) if name in PROXY_FAULTS else import_module(f"{__name__}.{name}").FAULT
-            self.data[name] = fault
-        return fault
-
-
-_FAULT_NAMES: Final = sorted([*PROXY_FAULTS, *(file.name for file in iter_modules(__path__))])
-FAULTS: Final = _LazyCatalog(dict.fromkeys(_FAULT_NAMES))  # type: ignore[arg-type]
-"""Every fault by its type, in alphabetical order."""
-
-__all__ = ["FAULTS", "FaultParameters", "FaultType", "OneShotParameters", "Parameters"]

@@ -7,9 +7,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import ONE_OR_MORE
 from raftchaos.model.probes.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
-from raftchaos.model.violations import MissingField, Violation
+from raftchaos.model.schema.base import ONE_OR_MORE
+from raftchaos.model.schema.violations import MissingField, Violation
 
 
 class AlertParameters(MonitoringServerParameters):

@@ -12,10 +12,10 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.errors import UsageError
-from raftchaos.model.hiding import SECRET_OR_NAME, SECRET_URL
-from raftchaos.model.part import Constraint, ErrorMessage, SpecModel, Validator, document_fields
-from raftchaos.model.values import HeaderValue, HttpToken
-from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
+from raftchaos.model.schema.base import Constraint, ErrorMessage, SpecModel, Validator, document_fields
+from raftchaos.model.schema.secrets import SECRET_OR_NAME, SECRET_URL
+from raftchaos.model.schema.values import HeaderValue, HttpToken
+from raftchaos.model.schema.violations import FieldConflict, InvalidValue, Violation
 from raftchaos.patterns import validate_regex
 
 Share = Annotated[float, Meta(gt=0, lt=1)]

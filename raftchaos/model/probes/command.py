@@ -8,10 +8,10 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.hiding import SECRET_ARGUMENTS
-from raftchaos.model.names import COMMAND_RULE, is_command
-from raftchaos.model.part import Constraint, SpecModel
 from raftchaos.model.probes.base import PolledExpected, ProbeType, TextExpected
+from raftchaos.model.schema.base import Constraint, SpecModel
+from raftchaos.model.schema.names import COMMAND_RULE, is_command
+from raftchaos.model.schema.secrets import SECRET_ARGUMENTS
 
 _Argument = Annotated[str, Meta(max_length=limits.MAX_PATH_LENGTH)]
 

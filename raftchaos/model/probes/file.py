@@ -7,9 +7,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import FilePath, PolledExpected, ProbeType, Regex, Text
-from raftchaos.model.violations import FieldConflict, Violation
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.violations import FieldConflict, Violation
 
 
 class FileParameters(SpecModel):

@@ -6,8 +6,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import PolledExpected, ProbeType
+from raftchaos.model.schema.base import SpecModel
 
 
 class HealthParameters(SpecModel):

@@ -7,10 +7,10 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import Validator
 from raftchaos.model.probes.base import Latency, PolledExpected, ProbeType, Text, TextExpected, WebParameters
-from raftchaos.model.values import Globs, HttpToken, RequestBody, StatusPatterns
-from raftchaos.model.violations import FieldConflict, InvalidValue, MissingField, Violation
+from raftchaos.model.schema.base import Validator
+from raftchaos.model.schema.values import Globs, HttpToken, RequestBody, StatusPatterns
+from raftchaos.model.schema.violations import FieldConflict, InvalidValue, MissingField, Violation
 
 
 def _validate_json_path(text: str) -> Violation | None:

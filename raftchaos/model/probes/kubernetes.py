@@ -7,9 +7,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.names import LABEL_RULE, NAME_RULE, is_label, is_name
-from raftchaos.model.part import Constraint, SpecModel
 from raftchaos.model.probes.base import PolledExpected, ProbeType
+from raftchaos.model.schema.base import Constraint, SpecModel
+from raftchaos.model.schema.names import LABEL_RULE, NAME_RULE, is_label, is_name
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 _Name = Annotated[str, Constraint(is_name, NAME_RULE)]

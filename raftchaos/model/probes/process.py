@@ -6,9 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import PolledExpected, ProbeType, Text
-from raftchaos.model.violations import FieldConflict, MissingField, Violation
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.violations import FieldConflict, MissingField, Violation
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 

@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.model.probes.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
-from raftchaos.model.violations import FieldConflict, MissingField, Violation
+from raftchaos.model.schema.violations import FieldConflict, MissingField, Violation
 
 _Value = Annotated[float, Meta(ge=-1e300, le=1e300)]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import Address, Latency, PolledExpected, ProbeType
+from raftchaos.model.schema.base import SpecModel
 
 
 class TcpParameters(SpecModel):

@@ -7,9 +7,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import SpecModel
 from raftchaos.model.probes.base import Latency, ProbeType, Share
-from raftchaos.model.violations import FieldConflict, MissingField, Violation
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.violations import FieldConflict, MissingField, Violation
 
 _Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.MAX_EVENT_NAME_LENGTH)]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Self
 
 from raftchaos.model.reasons.search import ExperimentReason, SearchReason
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import Record
 
 AnyReason = ExperimentReason | SearchReason

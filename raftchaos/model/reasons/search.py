@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from typing import Literal
 
+from raftchaos.model.explore.findings import HeaderPropagation, UndecidedReason
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.execution import ExecutionReason
 from raftchaos.model.reasons.steady_state import SteadyStateReason
-from raftchaos.model.statuses import ReasonCategory
-from raftchaos.model.weak_spots import HeaderPropagation, UndecidedReason
+from raftchaos.model.state.statuses import ReasonCategory
 
 SetUnit = Literal["faults", "faultsAndPairs", "sets"]
 """The kind of sets that a count refers to."""

@@ -11,9 +11,9 @@ from typing import Final
 import aiohttp
 
 from raftchaos import limits
-from raftchaos.model.ledger import RECORD_PLACEHOLDER
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import ErrorStatus
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import ErrorStatus
+from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
 from raftchaos.probes.asking import ProbeAccess
 from raftchaos.probes.ledgers.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
 

@@ -14,8 +14,7 @@ import aiohttp
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.http_client import describe_connect_error
-from raftchaos.model.ledger import protocol_of
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.failures import (
     ErrorStatus,
     NewestRecordsMissing,
     NoRecordsListed,
@@ -32,6 +31,7 @@ from raftchaos.model.probe_failures import (
     StoreTlsFailed,
     TooManyWrites,
 )
+from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.probes.asking import ProbeAccess
 from raftchaos.probes.ledgers.http import HttpStore
 from raftchaos.probes.ledgers.kafka import KafkaStore

@@ -15,7 +15,7 @@ from typing import Final
 from scramp import ScramClient, ScramException
 
 from raftchaos import limits
-from raftchaos.model.load import LoadParameters
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.probes.asking import ProbeAccess
 from raftchaos.probes.ledgers.store import (
     RECORD_TTL_SECONDS,

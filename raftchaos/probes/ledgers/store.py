@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
 from raftchaos.probes.asking import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.reaching import ServiceClient
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
+from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.proxy.protocols.http1.parser import HEAD_END, HttpParseError, parse_request
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 

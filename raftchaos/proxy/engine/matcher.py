@@ -14,9 +14,9 @@ from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, unquote_to_bytes
 
-from raftchaos.model.parameters import proxied
-from raftchaos.model.parameters.proxied import BodyRange, ConnectionMatch
-from raftchaos.model.parameters.statements import StatementMatch
+from raftchaos.model.faults import proxy_base
+from raftchaos.model.faults.proxy_base import BodyRange, ConnectionMatch
+from raftchaos.model.faults.sql_base import StatementMatch
 from raftchaos.patterns import Glob
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.protocols.http1.parser import RequestHead
@@ -200,7 +200,7 @@ class ClientKey:
 class ClientSampler:
     """A share of the clients, selected by hashing their keys. The same seed selects the same clients on every node."""
 
-    def __init__(self, spec: proxied.Sample, seed: int) -> None:
+    def __init__(self, spec: proxy_base.Sample, seed: int) -> None:
         self._fraction = spec.percent / 100
         self.key = ClientKey(spec.by)
         # Each fault has its own seed, but a sampled trace should encounter all faults. Trace IDs are random, so a fixed

@@ -20,9 +20,9 @@ from msgspec import convert
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.pod_probes import KubeletProbe
-from raftchaos.model.proxy_faults import proxy_fault_type
+from raftchaos.model.faults.proxy import proxy_fault_type
+from raftchaos.model.faults.proxy_base import ProxyParameters
+from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.hash_random import draw

@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.core.explore.messages import InjectionCounts
-from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
-from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.problem_text import format_problem
-from raftchaos.model.proxy_faults.explore import BYTE_STREAM_TYPES, validate_candidate
-from raftchaos.model.weak_spots import Candidate
+from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
+from raftchaos.model.explore.findings import Candidate
+from raftchaos.model.faults.proxy.explore import BYTE_STREAM_TYPES, validate_candidate
+from raftchaos.model.faults.proxy_base import ProxyParameters
+from raftchaos.model.schema.error_text import format_problem
 from raftchaos.proxy.engine.commands import UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, TimedChunks, Toxic, TrafficFault

@@ -29,8 +29,8 @@ from raftchaos.core.explore.messages import (
     endpoint_families,
 )
 from raftchaos.core.stats.traffic_bucket import OTHER
-from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.weak_spots import PROBE_HEADER, Exploration
+from raftchaos.model.explore.findings import PROBE_HEADER, Exploration
+from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.proxy.engine.hash_random import RandomSequence
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic, TrafficFault

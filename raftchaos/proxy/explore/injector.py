@@ -12,7 +12,7 @@ from typing import ClassVar
 
 from raftchaos import limits
 from raftchaos.core.explore.messages import ProxyObservation
-from raftchaos.model.parameters.proxied import ProxyParameters
+from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, TimedChunks, Toxic, TrafficFault

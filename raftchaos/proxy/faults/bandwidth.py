@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.proxy_faults.bandwidth import BandwidthParameters
+from raftchaos.model.faults.proxy.bandwidth import BandwidthParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange

@@ -22,8 +22,8 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
-from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.parameters.statements import StatementFaultParameters
+from raftchaos.model.faults.proxy_base import ProxyParameters
+from raftchaos.model.faults.sql_base import StatementFaultParameters
 from raftchaos.patterns import Glob
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.proxy_faults.connection_refused import ConnectionRefusedParameters
+from raftchaos.model.faults.proxy.connection_refused import ConnectionRefusedParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.toxic import ClientInfo
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.proxy_faults.corrupt import CorruptParameters
+from raftchaos.model.faults.proxy.corrupt import CorruptParameters
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic

@@ -15,7 +15,7 @@ from msgspec import structs
 from raftchaos import limits
 from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.proxy_faults.explore import ExploreParameters
+from raftchaos.model.faults.proxy.explore import ExploreParameters
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.explore.baggage import TrialHeaderCodec

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.proxy_faults.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
+from raftchaos.model.faults.proxy.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic
 from raftchaos.proxy.faults.base import HttpFault

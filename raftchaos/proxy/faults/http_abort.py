@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos.model.proxy_faults.http_abort import HttpAbortParameters
+from raftchaos.model.faults.proxy.http_abort import HttpAbortParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.provider_errors import ProviderErrorResponse, provider_error_response
-from raftchaos.model.proxy_faults.http_error import HttpErrorParameters
+from raftchaos.model.faults.provider_errors import ProviderErrorResponse, provider_error_response
+from raftchaos.model.faults.proxy.http_error import HttpErrorParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos.model.proxy_faults.kafka_error import KafkaErrorParameters, KafkaMatch
+from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
 from raftchaos.patterns import Glob
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault

@@ -11,7 +11,7 @@ from typing import ClassVar
 
 from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.proxy_faults.latency import LatencyParameters
+from raftchaos.model.faults.proxy.latency import LatencyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic

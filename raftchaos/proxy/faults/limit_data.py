@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.proxy_faults.limit_data import LimitDataParameters
+from raftchaos.model.faults.proxy.limit_data import LimitDataParameters
 from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Final
 
-from raftchaos.model.proxy_faults.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
+from raftchaos.model.faults.proxy.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
 from raftchaos.proxy.faults.base import StatementFault
 from raftchaos.proxy.protocols.mysql.filter import error_packet
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.model.proxy_faults.postgresql_error import SQLSTATE_CODES, PostgreSqlErrorParameters
+from raftchaos.model.faults.proxy.postgresql_error import SQLSTATE_CODES, PostgreSqlErrorParameters
 from raftchaos.proxy.faults.base import StatementFault
 from raftchaos.proxy.protocols.postgres.codec import encode_error_response
 from raftchaos.proxy.protocols.postgres.filter import PostgresRequest

@@ -6,7 +6,7 @@ import math
 from typing import ClassVar
 
 from raftchaos.core.stats.traffic_bucket import RATE_LIMITED
-from raftchaos.model.proxy_faults.rate_limit import RateLimitParameters
+from raftchaos.model.faults.proxy.rate_limit import RateLimitParameters
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey, path_of
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.model.proxy_faults.redis_error import RedisErrorParameters
+from raftchaos.model.faults.proxy.redis_error import RedisErrorParameters
 from raftchaos.patterns import Glob
 from raftchaos.proxy.faults.base import RefusingFault
 from raftchaos.proxy.protocols.redis.codec import RedisCommand

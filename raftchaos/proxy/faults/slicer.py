@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 
 from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.proxy_faults.slicer import SlicerParameters
+from raftchaos.model.faults.proxy.slicer import SlicerParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic

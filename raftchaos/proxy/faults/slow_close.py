@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.core.stats.traffic_bucket import SHAPED
-from raftchaos.model.proxy_faults.slow_close import SlowCloseParameters
+from raftchaos.model.faults.proxy.slow_close import SlowCloseParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from raftchaos.model.proxy_faults.tls_handshake import TlsHandshakeParameters
+from raftchaos.model.faults.proxy.tls_handshake import TlsHandshakeParameters
 from raftchaos.proxy.engine.toxic import ClientInfo
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 

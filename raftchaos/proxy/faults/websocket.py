@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.model.proxy_faults.websocket import WebsocketParameters
+from raftchaos.model.faults.proxy.websocket import WebsocketParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic

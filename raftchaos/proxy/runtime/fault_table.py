@@ -21,7 +21,7 @@ from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.errors import FaultRefused
-from raftchaos.model.parameters import Pulse
+from raftchaos.model.faults.base import Pulse
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.stats.effects import Effects, merge_effects
 

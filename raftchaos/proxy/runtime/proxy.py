@@ -24,7 +24,7 @@ from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_services import UpstreamTls
 from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
-from raftchaos.model.proxy_faults.http_modify import HttpModifyParameters
+from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.commands import Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget

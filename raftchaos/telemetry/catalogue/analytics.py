@@ -12,7 +12,7 @@ from raftchaos.core.ports.analyst_report import (
 )
 from raftchaos.core.stats.health import COMPONENT_SCALES, TOTAL
 from raftchaos.model.api.analytics import AnomalyType
-from raftchaos.model.events import EventType
+from raftchaos.model.state.events import EventType
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 EVENT_VALUES: Final = (*(str(event) for event in EventType), OTHER)

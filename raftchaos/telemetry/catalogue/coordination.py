@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 
 NODE_STATUSES: Final = tuple(str(status) for status in NodeStatus)

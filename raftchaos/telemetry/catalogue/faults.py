@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 FAULT_VALUES: Final = (*FAULTS, OTHER)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.core.planning.estimate import StepStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus, Verdict
 from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, Metric
 
 TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)

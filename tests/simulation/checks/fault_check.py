@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from raftchaos import limits
 from raftchaos.agent.records import LocalRunPhase
 from raftchaos.core.fsm.progress import slot_of
-from raftchaos.model.runs import RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.runs import RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

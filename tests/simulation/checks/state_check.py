@@ -12,7 +12,7 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.reasons.sentences import describe, describe_explanation
-from raftchaos.model.statuses import ConcurrencyPolicy, CoordinationMode
+from raftchaos.model.state.statuses import ConcurrencyPolicy, CoordinationMode
 from raftchaos.records.record import to_plain
 
 if TYPE_CHECKING:

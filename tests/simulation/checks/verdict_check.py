@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos import limits
 from raftchaos.core.fsm.task_summary import decode_summary
-from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from tests.simulation.service import ASKED_EVERY, PROBE
 
 if TYPE_CHECKING:

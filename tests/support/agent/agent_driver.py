@@ -22,9 +22,9 @@ from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
-from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
+from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 

@@ -21,7 +21,7 @@ from raftchaos.core.fsm.commands import Command, LeaderStarted, NodeFailed, Regi
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, WaitingPing
 from raftchaos.core.leases.node_lease import LeaseChange, NodeLease
-from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.state.nodes import NodeStatus
 
 NODE = "n1"
 TOLERANCE_SECONDS = 0.05  # A check may be late by this much.

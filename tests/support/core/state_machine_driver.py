@@ -27,8 +27,8 @@ from raftchaos.core.planning.planner import plan
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.core.stats.traffic_bucket import PendingRequests
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.resolved import (
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.resolved import (
     ResolvedFault,
     ResolvedOrchestration,
     ResolvedProbe,
@@ -36,8 +36,8 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.state.runs import ANY_NODE, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000

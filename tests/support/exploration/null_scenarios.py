@@ -8,7 +8,7 @@ from __future__ import annotations
 from random import Random
 
 from raftchaos.core.explore.messages import ResponseClass
-from raftchaos.model.weak_spots import MAX_TOLERATED_FAILURE_SHARE, FaultSet, FaultSetState, Findings
+from raftchaos.model.explore.findings import MAX_TOLERATED_FAILURE_SHARE, FaultSet, FaultSetState, Findings
 from tests.support.exploration.search_driver import SearchDriver, ServiceResponse
 from tests.support.exploration.simulated_services import BurstyNoise, SimulatedDependency, SimulatedShop
 

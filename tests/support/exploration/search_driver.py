@@ -25,7 +25,7 @@ from raftchaos.core.explore.messages import (
     TrialReport,
     TrialToken,
 )
-from raftchaos.model.weak_spots import Exploration, FaultSet, Findings
+from raftchaos.model.explore.findings import Exploration, FaultSet, Findings
 from raftchaos.records.record import MAX_INT64, pack, unpack
 
 TICK_MS = 250

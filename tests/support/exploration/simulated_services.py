@@ -10,7 +10,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from raftchaos.core.explore.messages import ResponseClass
-from raftchaos.model.weak_spots import Candidate, Exploration, FaultSet
+from raftchaos.model.explore.findings import Candidate, Exploration, FaultSet
 from tests.support.exploration.search_driver import ServiceResponse
 
 LATE_MS = 1000.0

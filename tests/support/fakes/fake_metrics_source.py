@@ -20,12 +20,12 @@ from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import Quorum
 from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.nodes import Node
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.telemetry.source import ProcessUsage
 
 TERM = 4

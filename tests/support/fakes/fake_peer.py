@@ -35,9 +35,9 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
-from raftchaos.model.events import Event
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.state.events import Event
+from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TERM = 3
 DIRECTORY = "d" * 32

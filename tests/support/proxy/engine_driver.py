@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.model.faults import FAULTS as CATALOGUE
-from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.model.faults.catalog import FAULTS as CATALOGUE
+from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,

@@ -7,7 +7,7 @@ from typing import Any
 
 from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TrialReport, TrialToken
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.weak_spots import Candidate, Exploration
+from raftchaos.model.explore.findings import Candidate, Exploration
 from raftchaos.proxy.explore.baggage import TrialHeaderCodec
 from raftchaos.proxy.faults.explore import Explore
 from raftchaos.records.record import to_plain

@@ -16,8 +16,8 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.journal.plan import StepOutcome, UndoPass
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.launch import free_port

@@ -19,13 +19,13 @@ from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.judged import BreachLocation, Evaluation, StoredAssertionResult
-from raftchaos.model.probe_failures import UnexpectedStatus
+from raftchaos.model.probes.failures import UnexpectedStatus
 from raftchaos.model.reasons.assertions import GoodAnswerShare
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import FailedRequests, ProbeCouldNotRun, TooManyErrors, WrongAnswers
 from raftchaos.model.reasons.steady_state import ClientRequestCount
-from raftchaos.model.resolved import (
+from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
+from raftchaos.model.state.resolved import (
     AssertionKind,
     ResolvedFault,
     ResolvedOrchestration,
@@ -34,9 +34,9 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import pack
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 

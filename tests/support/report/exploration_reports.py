@@ -7,9 +7,7 @@ from itertools import combinations
 from msgspec.structs import replace
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.for_people import redact_experiment
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explore.findings import (
     ArmResult,
     FaultSetResult,
     FaultSetState,
@@ -20,6 +18,8 @@ from raftchaos.model.weak_spots import (
     UndecidedReason,
     WeakSpot,
 )
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.redaction import redact_experiment
 from raftchaos.report.weak_spots import summarize_search
 from tests.support.report import experiment_reports
 

@@ -11,8 +11,8 @@ from typing import Any, Self
 
 from aiohttp import web
 
-from raftchaos.model.probe_failures import ProbeFailure
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.serving import create_prober, run_probe_once
 

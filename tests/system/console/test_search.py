@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.weak_spots import FaultSetResult, FaultSetState
+from raftchaos.model.explore.findings import FaultSetResult, FaultSetState
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Shop, orchestration, outage

@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.faults.runtime import capabilities
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.proxy_faults import PROXY_FAULTS
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement

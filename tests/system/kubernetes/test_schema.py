@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.documents import ChaosOrchestration
-from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.spec.documents import ChaosOrchestration
 from raftchaos.operator.crds import build_crds
 from raftchaos.operator.registration import WEBHOOK_CONFIG_PATH
 from tests.support.processes.cluster_driver import ApiError

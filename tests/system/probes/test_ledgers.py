@@ -12,9 +12,9 @@ import pytest
 import redis
 from msgspec.structs import replace
 
-from raftchaos.model.ledger import WriteAuditSpec
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import NothingToVerify, StoreRequestFailed, StoreTlsFailed
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import NothingToVerify, StoreRequestFailed, StoreTlsFailed
+from raftchaos.model.spec.write_audit import WriteAuditSpec
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.ledgers import anomaly_ranges, write_and_verify

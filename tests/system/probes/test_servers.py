@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.failures import (
     AlertFiring,
     AlertFlapping,
     AlertRuleMissing,
@@ -28,7 +28,7 @@ from raftchaos.model.probe_failures import (
     UnexpectedStatus,
     UnsupportedResultType,
 )
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.serving import create_prober, run_probe_once

@@ -12,7 +12,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.model.weak_spots import LoadAmplification
+from raftchaos.model.explore.findings import LoadAmplification
 from raftchaos.records.record import from_plain
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, wait_until

@@ -18,8 +18,8 @@ from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import DryRunDetails
 from raftchaos.errors import NotFound, Refused
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import (
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import (
     Pod,
     ResolvedFault,
     ResolvedOrchestration,
@@ -27,7 +27,7 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
 DOES = StepCapability(actions="fills 1 GiB")

@@ -16,8 +16,8 @@ from raftchaos.core.ports.components import RevertResult
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.model.api.faults import ActiveFault
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.agent.agent_driver import AgentCluster, status_is
 from tests.support.waiting import until
 

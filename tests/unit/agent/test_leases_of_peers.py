@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.fsm.commands import LeaderStarted, NodeActive, NodeDegraded, NodeFailed
-from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.state.nodes import NodeStatus
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until

@@ -14,7 +14,7 @@ from raftchaos.core.fsm.commands import AdmitNode, RegisterNode, RemoveNode, enc
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Conflict, NotFound, Refused, UsageError
 from raftchaos.model.api.cluster import JoinBody
-from raftchaos.model.roles import Role
+from raftchaos.model.state.roles import Role
 from tests.support.agent.lease_cluster import LeaseCluster, peer_context
 from tests.support.fakes.fake_replica import InMemoryReplica
 from tests.support.virtual_time import run_virtually

@@ -28,9 +28,9 @@ from raftchaos.core.fsm.commands import (
 from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
-from raftchaos.model.resolved import (
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import HealthScoreTooLow, UnexplainedAnomaly
+from raftchaos.model.state.resolved import (
     AssertionKind,
     ResolvedAssertion,
     ResolvedLoad,

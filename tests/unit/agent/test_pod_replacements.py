@@ -13,8 +13,8 @@ from raftchaos.core.fsm.commands import ReplacePods, RunFinished, StartRun, Subm
 from raftchaos.core.fsm.run_reasons import REPLACED
 from raftchaos.core.planning.planner import plan
 from raftchaos.errors import Refused
-from raftchaos.model.resolved import Pod, ResolvedOrchestration
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
+from raftchaos.model.state.runs import RunStatus
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.core_tasks import pod_step

@@ -25,11 +25,11 @@ from raftchaos.agent.reconcile import (
 from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 from raftchaos.core.fsm.run_reasons import MAY_HAVE_HAPPENED, TARGET_RECOVERED
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
-from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
+from raftchaos.model.state.runs import ANY_NODE, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.tasks import Task
 
 RUN = RunId("t", 1, 0, "a", 1)
 OFFER = RunId("t", 1, 0, ANY_NODE, 1)

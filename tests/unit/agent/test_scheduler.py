@@ -10,9 +10,9 @@ import pytest
 from raftchaos.agent.scheduler import Scheduler
 from raftchaos.core.fsm.commands import CancelTask, FinishTask, SaveSchedule
 from raftchaos.errors import ApiServerFailed, Refused
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.schedules import Schedule, ScheduleTiming
-from raftchaos.model.timetable import next_due_ms
+from raftchaos.model.cron import next_due_ms
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.virtual_time import run_virtually

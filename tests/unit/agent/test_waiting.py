@@ -7,8 +7,8 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.agent.waiting import StartThrottle
 from raftchaos.core.fsm import commands as c
-from raftchaos.model.resolved import SafetyLimits, TargetRule
-from raftchaos.model.runs import RunId
+from raftchaos.model.state.resolved import SafetyLimits, TargetRule
+from raftchaos.model.state.runs import RunId
 from tests.support.agent.agent_driver import ShiftedClock
 from tests.support.core.state_machine_driver import StateMachineDriver
 from tests.support.core_tasks import plan_first_run, start_run

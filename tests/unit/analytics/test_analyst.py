@@ -27,7 +27,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
-from raftchaos.model.events import Event, EventType
+from raftchaos.model.state.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.recorder import AnalyticsFeed
 from raftchaos.proxy.control.supervisor import ProxySupervisor

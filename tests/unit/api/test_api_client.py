@@ -17,10 +17,10 @@ from raftchaos.errors import (
     Refused,
     UsageError,
 )
-from raftchaos.model import judged
 from raftchaos.model.api.cluster import JoinBody, Quorum
 from raftchaos.model.api.tasks import BreachPoint, ReasonView
-from raftchaos.model.runs import Survival
+from raftchaos.model.state import evaluation
+from raftchaos.model.state.runs import Survival
 from raftchaos.operator.status import ResourceStatus
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import TERM, Document, ServedPeers, TaskDriver
@@ -180,7 +180,7 @@ async def test_the_step_that_broke_the_service_is_told_at_once_and_later(
     driver.plan("node-1")
     driver.start("node-1")
     assert (await served.client.task("t")).broke_in is None
-    served.log.append(JudgeStep(TERM, "t", 1, 0, Survival.BROKE, broke_in=judged.BreachLocation(0, 5_000, 700)))
+    served.log.append(JudgeStep(TERM, "t", 1, 0, Survival.BROKE, broke_in=evaluation.BreachLocation(0, 5_000, 700)))
     running = await served.client.task("t")
     assert running.broke_in == BreachPoint(step=0, at_ms=5_000, after_ms=700)
     driver.end("node-1")

@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.model.event_stream import Decoder, ServerSentEvent
-from raftchaos.model.events import Event, EventType
+from raftchaos.model.sse import Decoder, ServerSentEvent
+from raftchaos.model.state.events import Event, EventType
 from tests.support.api.plain_http import API, assert_problem
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.waiting import until

@@ -8,7 +8,7 @@ import pytest
 from raftchaos.api.routes import ROUTES
 from raftchaos.core.fsm import commands
 from raftchaos.errors import UsageError
-from raftchaos.model.roles import Role
+from raftchaos.model.state.roles import Role
 from tests.support.fakes.fake_peer import ServedPeers
 
 

@@ -29,7 +29,7 @@ from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import client_context
 from raftchaos.identity.tokens import new_api_token, new_join_token
-from raftchaos.model.roles import ASSIGNABLE_ROLES, Role
+from raftchaos.model.state.roles import ASSIGNABLE_ROLES, Role
 from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.fakes.fake_peer import DIRECTORY
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files

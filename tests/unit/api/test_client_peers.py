@@ -20,7 +20,7 @@ from raftchaos.errors import (
     Unreachable,
     UsageError,
 )
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import Document, ServedPeers, TaskDriver
 from tests.support.waiting import until

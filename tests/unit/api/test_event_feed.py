@@ -11,7 +11,7 @@ from raftchaos.api.feed import EventFeed
 from raftchaos.core.fsm.events import EventLog
 from raftchaos.core.ports.api_backend import LAST_EVENT_NUMBER, EventGap, EventId
 from raftchaos.errors import UsageError
-from raftchaos.model.events import Event, EventType
+from raftchaos.model.state.events import Event, EventType
 
 
 def event(index: int, number: int = 0) -> Event:

@@ -13,7 +13,7 @@ from raftchaos.config import (
     read_config,
 )
 from raftchaos.errors import InvalidDocument, UsageError
-from raftchaos.model.names import is_name
+from raftchaos.model.schema.names import is_name
 
 CONFIG = """\
 name: node-7

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from raftchaos import limits
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.templates import TEMPLATES
 
 GOOD = """\

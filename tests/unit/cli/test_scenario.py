@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import scenarios
-from raftchaos.model.loading import load_documents
+from raftchaos.model.loader import load_documents
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
 
 

@@ -29,7 +29,7 @@ ASKING = (
 )
 """What a command that only asks a peer does without."""
 
-RUNNING = ("aiohttp", "rich", "difflib", "raftchaos.cli.report", "raftchaos.model.checking_explore")
+RUNNING = ("aiohttp", "rich", "difflib", "raftchaos.cli.report", "raftchaos.model.explore.validation")
 EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
 
 
@@ -44,7 +44,7 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         (["run", EXAMPLE, "--peer", "127.0.0.1:1"], RUNNING, "no peer responded"),
         (
             ["validate", EXAMPLE],
-            ("raftchaos.model.faults.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
+            ("raftchaos.model.faults.host.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
             "is valid",
         ),
     ],

@@ -30,8 +30,8 @@ from raftchaos.errors import NoQuorum, error_classes_by_code
 from raftchaos.model.api.analytics import Estimate, HealthFactor, HealthScore, Impact
 from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NoticeCounts, Quorum
 from raftchaos.model.api.tasks import PreviewAnswer
-from raftchaos.model.explained import explain_run_reason
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.api.task_views import run, step, task
 
 

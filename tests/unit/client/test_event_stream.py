@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.event_stream import MAX_LINE_BYTES, Decoder, ServerSentEvent, encode, heartbeat
+from raftchaos.model.sse import MAX_LINE_BYTES, Decoder, ServerSentEvent, encode, heartbeat
 
 WORDS = st.text(st.characters(exclude_categories=("Cs", "Cc")), max_size=30)
 TEXTS = st.lists(WORDS, min_size=1, max_size=3).map("\n".join).filter(bool)

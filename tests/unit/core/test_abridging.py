@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from raftchaos import limits
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
-from raftchaos.model.judged import Evaluation
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime
 from raftchaos.model.reasons.steady_state import DuringFaults, SearchExposure
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import pack
 
 PROBE = "p" * limits.MAX_NAME_LENGTH

@@ -8,8 +8,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit
 from raftchaos.core.fsm import commands as c
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
     Confounder,
@@ -18,7 +17,8 @@ from raftchaos.model.reasons.steady_state import (
     NodeUnhealthy,
     OtherTasksActive,
 )
-from raftchaos.model.resolved import Pod, ResolvedFault
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.resolved import Pod, ResolvedFault
 from tests.support.core.assertions import active_run
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 from tests.support.reasons import about_seconds

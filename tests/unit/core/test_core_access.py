@@ -15,9 +15,9 @@ from raftchaos.core.fsm.invariants import check
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.model.events import Event, EventType
 from raftchaos.model.reasons.execution import SubmitterTokenRevoked
-from raftchaos.model.schedules import Schedule, ScheduleTiming
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 from raftchaos.records.record import to_plain
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 

@@ -8,7 +8,6 @@ from raftchaos import limits
 from raftchaos.core.evaluation.samples import ClientTrafficSource
 from raftchaos.core.fsm import commands as c
 from raftchaos.core.planning import admission
-from raftchaos.model.mandate import Impersonation
 from raftchaos.model.reasons.execution import (
     CancelRequested,
     DeadlinePassed,
@@ -18,9 +17,10 @@ from raftchaos.model.reasons.execution import (
     StepIncomplete,
 )
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.schedules import Freeze
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.schedules import Freeze
+from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.assertions import active_run, assert_refused
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,

@@ -23,8 +23,8 @@ from raftchaos.core.fsm.events import EventLog
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry, StateMachine
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.model.events import Event, EventType
-from raftchaos.model.resolved import TargetRule
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.resolved import TargetRule
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 

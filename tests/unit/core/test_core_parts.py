@@ -22,17 +22,17 @@ from raftchaos.core.fsm.progress import Progress, SlotState, slot_state, slots
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.planning import admission, capability, targeting
 from raftchaos.core.planning.modes import is_offer_expired
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.judged import Evaluation
-from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import ContinuedWithoutNodes, FaultTouchedNothing, NoNodeMatched, StepIncomplete
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotCheckedDuringFaults, SearchExposure
-from raftchaos.model.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
-from raftchaos.model.runs import LIVE_RUN_STATUSES, Run, RunId, RunStatus
-from raftchaos.model.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
+from raftchaos.model.state.runs import LIVE_RUN_STATUSES, Run, RunId, RunStatus
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus, Verdict
+from raftchaos.model.state.tasks import Task
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 

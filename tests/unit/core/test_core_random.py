@@ -20,13 +20,14 @@ from raftchaos.core.fsm.callers import Caller
 from raftchaos.core.fsm.invariants import check
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.model.judged import BreachLocation, Evaluation
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.probe_counts import CountsUnderFaults
-from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.explore.findings import Candidate, Exploration, Findings
+from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason
-from raftchaos.model.resolved import (
+from raftchaos.model.state.evaluation import BreachLocation, Evaluation
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.resolved import (
     HookAt,
     OnNoTargets,
     Pod,
@@ -35,10 +36,9 @@ from raftchaos.model.resolved import (
     SafetyLimits,
     TargetRule,
 )
-from raftchaos.model.runs import RunStatus, Survival
-from raftchaos.model.schedules import Freeze, Schedule
-from raftchaos.model.statuses import FINAL_TASK_STATUSES, TaskStatus
-from raftchaos.model.weak_spots import Candidate, Exploration, Findings
+from raftchaos.model.state.runs import RunStatus, Survival
+from raftchaos.model.state.schedules import Freeze, Schedule
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import to_plain
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503

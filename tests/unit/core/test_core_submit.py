@@ -10,10 +10,10 @@ from raftchaos.core.fsm import commands as c
 from raftchaos.core.fsm.task_summary import hash_task_id
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.model.loading import load_documents, parse_submission
+from raftchaos.model.loader import load_documents, parse_submission
 from raftchaos.model.reasons.execution import NoNodeMatched
-from raftchaos.model.resolved import OnNoTargets, ResolvedFault, SafetyLimits, SourcePolicy, TargetRule
-from raftchaos.model.schedules import Schedule, ScheduleTiming
+from raftchaos.model.state.resolved import OnNoTargets, ResolvedFault, SafetyLimits, SourcePolicy, TargetRule
+from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 from raftchaos.model.templates import template
 from raftchaos.records.record import to_plain
 from tests.support.core.assertions import active_run, assert_refused, new_node_fields

@@ -20,7 +20,7 @@ from raftchaos.core.explore.confirmation import AlphaBudget, PairedTestRunner, P
 from raftchaos.core.explore.messages import ResponseClass, TrialOutcome
 from raftchaos.core.explore.rng import SeededRandom
 from raftchaos.core.explore.trial_tracker import Trial
-from raftchaos.model.weak_spots import ALPHA, MAX_TOLERATED_FAILURE_SHARE
+from raftchaos.model.explore.findings import ALPHA, MAX_TOLERATED_FAILURE_SHARE
 from raftchaos.records.record import pack, unpack
 
 

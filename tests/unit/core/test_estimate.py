@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.core.planning.estimate import completed_fraction, current_step
-from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
-from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
-from raftchaos.model.tasks import Task
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
+from raftchaos.model.state.runs import Run, RunId, RunStatus
+from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.state.tasks import Task
 
 NODES = ("a", "b")
 

@@ -11,8 +11,8 @@ from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import RolloutPosition, StepFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotRecovered
-from raftchaos.model.resolved import ResolvedFault, ResolvedRollout, TargetRule
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedRollout, TargetRule
+from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe, step
 from tests.support.reasons import assert_reason, codes
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core.fsm.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask
-from raftchaos.model.probe_failures import ResponseTimeout
+from raftchaos.model.probes.failures import ResponseTimeout
 from raftchaos.model.reasons.execution import EndHookFailed, StartHookFailed
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.resolved import Condition, HookAt, ProbePhase, ResolvedHook
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.resolved import Condition, HookAt, ProbePhase, ResolvedHook
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503

@@ -11,8 +11,8 @@ from raftchaos import limits
 from raftchaos.core.fsm.commands import NodeActive, NodeDegraded, NodeFailed
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict, WaitingPing
-from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.runs import Run, RunId, RunStatus
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.runs import Run, RunId, RunStatus
 
 TERM = 4
 FIRST = RunId("task", 1, 0, "n1", 1)

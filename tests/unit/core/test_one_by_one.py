@@ -14,8 +14,8 @@ from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import ProbeSource
 from raftchaos.core.fsm import commands as c
 from raftchaos.core.planning.dry_run import dry_run
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.one_by_one import describe_exploration_cost
+from raftchaos.model.explore.sequential import describe_exploration_cost
+from raftchaos.model.loader import parse_submission
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.search import (
@@ -26,8 +26,8 @@ from raftchaos.model.reasons.search import (
     SetsUndecided,
     WeakSpotsFound,
 )
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.runs import RunStatus
 from raftchaos.report.weak_spots import summarize_search, summary_lines
 from tests.support.core.state_machine_driver import SimulatedNode, StateMachineDriver
 from tests.support.reasons import assert_reason

@@ -10,10 +10,10 @@ from raftchaos.core.fsm import commands as c
 from raftchaos.core.fsm import snapshot
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.fsm.notices import Notice
-from raftchaos.model.explained import CATEGORY_HEADINGS
+from raftchaos.model.explanations import CATEGORY_HEADINGS
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime
-from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
 

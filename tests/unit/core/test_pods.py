@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.api.tasks_view import find_task
-from raftchaos.model.resolved import SafetyLimits
+from raftchaos.model.state.resolved import SafetyLimits
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step

@@ -8,8 +8,8 @@ from raftchaos.core.fsm import commands as c
 from raftchaos.core.planning.dry_run import dry_run
 from raftchaos.core.planning.planner import plan
 from raftchaos.model.api.tasks import BlastRadiusView, PlannedLoad, PlannedRun, SearchStage
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.resolved import ResolvedLoad, SafetyLimits, SourcePolicy, StepStage, TargetRule
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.state.resolved import ResolvedLoad, SafetyLimits, SourcePolicy, StepStage, TargetRule
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 

@@ -25,7 +25,7 @@ from raftchaos.model.reasons.observations import (
     TooManyErrors,
     WrongAnswers,
 )
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from tests.support.probe_results import STATUS_503
 from tests.support.reasons import about_seconds
 

@@ -13,7 +13,7 @@ from raftchaos.core.fsm import version_gate
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import Refused, UsageError
-from raftchaos.model.nodes import Node
+from raftchaos.model.state.nodes import Node
 
 
 class NoteNode(c.Command, frozen=True):

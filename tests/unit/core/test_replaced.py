@@ -10,8 +10,8 @@ from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import ReplacePods, RunFinished
 from raftchaos.core.planning import admission
 from raftchaos.model.reasons.execution import BreakingPoint, StepFailed
-from raftchaos.model.resolved import SafetyLimits, StepStage
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.state.resolved import SafetyLimits, StepStage
+from raftchaos.model.state.runs import RunStatus
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,

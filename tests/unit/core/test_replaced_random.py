@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import ReplacePods, RunFinished
 from raftchaos.core.fsm.progress import Progress
-from raftchaos.model.resolved import Pod, ResolvedOrchestration
-from raftchaos.model.runs import RunStatus
+from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
+from raftchaos.model.state.runs import RunStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step
 

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from raftchaos.core.evaluation.probe_series import PolledSeries
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.stats.response_times import response_times
-from raftchaos.model.judged import ResponseTimePercentiles
-from raftchaos.model.runs import Run, RunId, RunStatus
+from raftchaos.model.state.evaluation import ResponseTimePercentiles
+from raftchaos.model.state.runs import Run, RunId, RunStatus
 from tests.support.core.state_machine_driver import probe
 
 

@@ -7,8 +7,8 @@ from typing import Any
 from raftchaos import limits
 from raftchaos.core.fsm import commands as c
 from raftchaos.core.fsm.snapshot import unpack
-from raftchaos.model.schedules import Freeze, Schedule, ScheduleTiming
-from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
+from raftchaos.model.state.schedules import Freeze, Schedule, ScheduleTiming
+from raftchaos.model.state.statuses import ConcurrencyPolicy, TaskStatus
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 

@@ -8,8 +8,8 @@ from raftchaos.core.evaluation.bisection import Bracket, bracket_of, max_stages_
 from raftchaos.model.reasons.execution import BreakingPoint
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import FaultsSurvived, MultiStepExposure
-from raftchaos.model.resolved import StepStage
-from raftchaos.model.runs import RunStatus, Survival
+from raftchaos.model.state.resolved import StepStage
+from raftchaos.model.state.runs import RunStatus, Survival
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
     PROBE_PASSED,

@@ -15,7 +15,17 @@ from raftchaos.core.explore.retention import is_write_due
 from raftchaos.core.fsm import commands as c
 from raftchaos.core.fsm import snapshot
 from raftchaos.core.fsm.task_summary import FinishedTask
-from raftchaos.model.events import EventType
+from raftchaos.model.explore.findings import (
+    ArmResult,
+    ExplorationEndReason,
+    FaultSetResult,
+    FaultSetState,
+    Findings,
+    HeaderPropagation,
+    ProxyReach,
+    UndecidedReason,
+    WeakSpot,
+)
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.search import (
     AllSetsHeld,
@@ -39,17 +49,7 @@ from raftchaos.model.reasons.search import (
     WeakSpotsFound,
 )
 from raftchaos.model.reasons.steady_state import SearchExposure
-from raftchaos.model.weak_spots import (
-    ArmResult,
-    ExplorationEndReason,
-    FaultSetResult,
-    FaultSetState,
-    Findings,
-    HeaderPropagation,
-    ProxyReach,
-    UndecidedReason,
-    WeakSpot,
-)
+from raftchaos.model.state.events import EventType
 from tests.support.reasons import assert_reason
 from tests.support.search_cluster import (
     FAULT_SETS,

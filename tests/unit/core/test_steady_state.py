@@ -12,7 +12,6 @@ from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.core.evaluation.samples import ClientTrafficSource, TaskSample
 from raftchaos.core.fsm.commands import CancelTask, Command, Halt, PauseTask
-from raftchaos.model.judged import BreachLocation
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import (
@@ -34,7 +33,8 @@ from raftchaos.model.reasons.steady_state import (
     ProxyFaultExposure,
     RecoveredLate,
 )
-from raftchaos.model.resolved import (
+from raftchaos.model.state.evaluation import BreachLocation
+from raftchaos.model.state.resolved import (
     AssertionKind,
     ProbePhase,
     ResolvedAssertion,
@@ -42,8 +42,8 @@ from raftchaos.model.resolved import (
     ResolvedProbe,
     TargetRule,
 )
-from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
     PROBE_PASSED,

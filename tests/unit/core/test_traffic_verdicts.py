@@ -11,13 +11,13 @@ from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, 
 from raftchaos.core.fsm.commands import PauseTask, ResumeTask
 from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.core.stats.traffic_bucket import PendingRequests
-from raftchaos.model.load import LoadParameters
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import FailedRequests, NoGoodAnswer, OutageMaybeTooLong, OutageTooLong
 from raftchaos.model.reasons.steady_state import ClientsAllFailed, DuringFaults, FaultsSurvived
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason, slowed
 

@@ -7,7 +7,7 @@ import pytest
 import raftchaos
 from raftchaos import DistributedCoordinator, OrchestratedScenario, ScenarioStep
 from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
-from raftchaos.model.loading import parse_submission
+from raftchaos.model.loader import parse_submission
 from raftchaos.subprocesses.launch import free_port
 
 STEADY = [{"name": "it works", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]

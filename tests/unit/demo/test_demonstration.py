@@ -10,7 +10,7 @@ from raftchaos.cli.demo import outcome_parts
 from raftchaos.cli.output import render
 from raftchaos.demo.demonstration import STEPS, DemoOutcome, demo_experiment, is_kill_step_active
 from raftchaos.demo.failover import Failover
-from raftchaos.model.loading import parse_submission
+from raftchaos.model.loader import parse_submission
 from tests.support.api.task_views import run, step, task
 
 NODES = ("node-1", "node-2", "node-3")

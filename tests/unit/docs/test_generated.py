@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from docs.pages.__main__ import ROOT, generated
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.catalog import FAULTS
 
 GENERATED = generated()
 

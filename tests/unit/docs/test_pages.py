@@ -10,7 +10,7 @@ import click
 import pytest
 
 from raftchaos.cli.main import cli
-from raftchaos.model.loading import load_documents, resolve
+from raftchaos.model.loader import load_documents, resolve
 
 ROOT = Path(__file__).parents[3]
 README = ROOT / "README.md"

@@ -17,7 +17,7 @@ from raftchaos.core.explore.messages import (
     TrialReport,
 )
 from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose, TrialTracker
-from raftchaos.model.weak_spots import ExplorationEndReason, FaultSet, FaultSetState, Findings, UndecidedReason
+from raftchaos.model.explore.findings import ExplorationEndReason, FaultSet, FaultSetState, Findings, UndecidedReason
 from tests.support.exploration.search_driver import SearchDriver, ServiceResponse
 from tests.support.exploration.simulated_services import FAULT_KINDS, SimulatedDependency, SimulatedShop
 

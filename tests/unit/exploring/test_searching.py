@@ -10,7 +10,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.explore.engine import SearchEngine
 from raftchaos.core.explore.messages import NonParticipantCounts, ResponseClass, TrialReport
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explore.findings import (
     ExplorationEndReason,
     FaultSet,
     FaultSetState,

@@ -17,7 +17,7 @@ from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_kill, remote_journal
 from raftchaos.kubernetes import Json, Kubernetes
-from raftchaos.model.resolved import Pod
+from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 PODS = [{"metadata": {"name": f"web-{one}", "namespace": "shop", "uid": f"uid-{one}"}} for one in range(3)]

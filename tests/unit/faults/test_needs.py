@@ -19,8 +19,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 

@@ -12,7 +12,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import cgroups, cpu_load, disk_fill, headroom
-from raftchaos.model.safety import SELF_HARM
+from raftchaos.model.spec.safety import SELF_HARM
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 MEBI = 1024 * 1024

@@ -22,21 +22,21 @@ from raftchaos.faults.process import pods
 from raftchaos.faults.runtime import blast_radius, targets
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.faults.cpu_load import CpuLoadParameters
-from raftchaos.model.faults.dns_failure import DnsFailureParameters
-from raftchaos.model.hiding import SECRET_URL
-from raftchaos.model.ledger import WriteAuditSpec
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.mandate import Impersonation
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.parameters.network import NetworkParameters
-from raftchaos.model.parameters.selection import ProcessSelection
-from raftchaos.model.part import SpecModel, document_fields
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.host.cpu_load import CpuLoadParameters
+from raftchaos.model.faults.host.dns_failure import DnsFailureParameters
+from raftchaos.model.faults.network_base import NetworkParameters
+from raftchaos.model.faults.process_selector import ProcessSelection
+from raftchaos.model.faults.proxy import INTERNAL_FAULTS
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.probes.base import CONNECTS_TO_URL
-from raftchaos.model.proxy_faults import INTERNAL_FAULTS
-from raftchaos.model.resolved import (
+from raftchaos.model.schema.base import SpecModel, document_fields
+from raftchaos.model.schema.secrets import SECRET_URL
+from raftchaos.model.spec.write_audit import WriteAuditSpec
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.resolved import (
     HookAt,
     Pod,
     ResolvedFault,

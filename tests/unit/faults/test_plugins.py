@@ -23,8 +23,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.plugins import executables, packages
 from raftchaos.faults.runtime.injection import Injection, build_undo_plan
 from raftchaos.faults.stress import process_tree
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.faults.custom import CustomParameters
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.host.custom import CustomParameters
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 

@@ -21,8 +21,8 @@ from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.network import netns, target_resolver
 from raftchaos.faults.network.netns import CommandError, NetNamespace
 from raftchaos.faults.proxy.managed import build_proxy_fault
-from raftchaos.model.pod_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
-from raftchaos.model.resolved import Pod
+from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
+from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 

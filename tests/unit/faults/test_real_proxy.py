@@ -20,9 +20,9 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.journal.offline_revert import OfflineRevertResult, revert_all
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until

@@ -17,8 +17,8 @@ from raftchaos.faults.runtime import executor as executing
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.faults.runtime.monitor import TrackedTargets, track_targets
-from raftchaos.model.parameters import Parameters
-from raftchaos.model.resolved import Pod, ResolvedFault, ResolvedStep
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.state.resolved import Pod, ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import SettableReaper

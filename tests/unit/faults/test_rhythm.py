@@ -21,11 +21,11 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.runtime.pulse import beats
-from raftchaos.model.faults.custom import CustomParameters
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.parameters import Every, FaultParameters, OneShotParameters, Parameters, Pulse
-from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from raftchaos.model.runs import AWAY_MS_COUNTER
+from raftchaos.model.faults.base import Every, FaultParameters, OneShotParameters, Parameters, Pulse
+from raftchaos.model.faults.host.custom import CustomParameters
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.model.state.runs import AWAY_MS_COUNTER
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until

@@ -23,9 +23,9 @@ from raftchaos.faults.process.containers import belongs_to_container, container_
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, listening_inodes, read_process
 from raftchaos.faults.process.systemd import is_in_cgroup
 from raftchaos.faults.process.undo import resume
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.faults.process_kill import ProcessKillParameters
-from raftchaos.model.fitting import parse_model_or_raise
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.host.process_kill import ProcessKillParameters
+from raftchaos.model.schema.validator import parse_model_or_raise
 
 NGINX = ProcessStatus(10, 1, "S", "nginx", ("nginx: master process", "/usr/sbin/nginx"))
 JAVA = ProcessStatus(11, 2, "S", "java", ("/usr/bin/java", "-jar", "checkout.jar"))

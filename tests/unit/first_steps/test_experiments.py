@@ -16,8 +16,8 @@ from raftchaos.first_steps.experiments import (
     plan_proxies,
 )
 from raftchaos.first_steps.service import Service, container_address, local_address_for, parse_service_location
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.names import is_name
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.schema.names import is_name
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.first_steps import machine
 from raftchaos.first_steps.dependencies import sockets
 from raftchaos.first_steps.machine import Check, check_disk, check_machine
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.catalog import FAULTS
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 
 from raftchaos.imports.importing import ImportResult, import_text
-from raftchaos.model.loading import load_documents
+from raftchaos.model.loader import load_documents
 
 
 def import_and_validate(text: str) -> ImportResult:

@@ -19,7 +19,7 @@ from raftchaos.imports import chaos_mesh
 from raftchaos.imports.chaos_machines import translate_cpu_stressor
 from raftchaos.imports.importing import import_text
 from raftchaos.imports.never_matters import IgnoredField
-from raftchaos.model.problems import ROOT_PATH_TEXT, Path, format_path
+from raftchaos.model.schema.errors import ROOT_PATH_TEXT, Path, format_path
 
 _FOLDER = File(__file__).with_name("schemas")
 _UNKNOWN = "unheardOf"

@@ -11,10 +11,10 @@ import yaml
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.model import yaml_text
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.loading import check_size, load_documents, load_files
-from raftchaos.model.problems import closest_match
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.loader import check_size, load_documents, load_files
+from raftchaos.model.schema import yaml_loader
+from raftchaos.model.schema.errors import closest_match
 from tests.support.documents import resolve_experiment
 
 HEAD = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: test}\n"
@@ -163,7 +163,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
 def either_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """The parser in C and the one that is used where there is none."""
     if request.param == "Python":
-        monkeypatch.setattr(yaml_text, "_LOADER", yaml.SafeLoader)
+        monkeypatch.setattr(yaml_loader, "_LOADER", yaml.SafeLoader)
 
 
 @pytest.mark.usefixtures("either_parser")

@@ -6,11 +6,11 @@ import pytest
 from msgspec import convert
 
 from raftchaos.faults.proxy.managed import encode_for_proxy
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.parameters import Every, Pulse
-from raftchaos.model.parameters.common import CommonParameters
-from raftchaos.model.proxy_faults import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.resolved import ResolvedFault
+from raftchaos.model.faults.base import Every, Pulse
+from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.state.resolved import ResolvedFault
 from raftchaos.records.record import pack, unpack
 
 

@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.model import yaml_text
-from raftchaos.model.checking import referenced_documents
-from raftchaos.model.documents import ChaosOrchestration, ChaosScenario
-from raftchaos.model.loading import load_documents, load_files, parse_submission, resolve
-from raftchaos.model.problems import Problems
-from raftchaos.model.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, TargetRule, seed_of_name
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.loader import load_documents, load_files, parse_submission, resolve
+from raftchaos.model.schema import yaml_loader
+from raftchaos.model.schema.errors import Problems
+from raftchaos.model.spec.documents import ChaosOrchestration, ChaosScenario
+from raftchaos.model.state.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, TargetRule, seed_of_name
+from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.model.validation.document import referenced_documents
 from raftchaos.records.record import from_plain, pack, to_plain, unpack
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
@@ -161,7 +161,7 @@ def test_a_limit_of_health_is_good_for_short_steps_too() -> None:
 @pytest.mark.parametrize("parser", ["C", "Python"])
 def test_plain_scalars_follow_yaml_1_2(parser: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if parser == "Python":
-        monkeypatch.setattr(yaml_text, "_LOADER", yaml.SafeLoader)
+        monkeypatch.setattr(yaml_loader, "_LOADER", yaml.SafeLoader)
     text = (
         "a: [yes, no, on, off, y, 1:30, 2001-01-01, 1_000, '5', \"true\", =, .5e, 0b1]\n"
         "b: [true, False, TRUE, null, ~, null, 007, -5, +5, 0o17, 0x1F, 1., .5, 1e3, -1.5E-2, .inf, -.inf]\n"
@@ -169,7 +169,7 @@ def test_plain_scalars_follow_yaml_1_2(parser: str, monkeypatch: pytest.MonkeyPa
         "d: |\n  5\n"
     )  # fmt: skip
     problems = Problems()
-    (document,) = yaml_text.read_yaml(text, "a.yaml", problems)
+    (document,) = yaml_loader.read_yaml(text, "a.yaml", problems)
     assert problems.recorded == []
     assert document.data == {
         "a": ["yes", "no", "on", "off", "y", "1:30", "2001-01-01", "1_000", "5", "true", "=", ".5e", "0b1"],

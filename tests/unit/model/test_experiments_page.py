@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.model.loading import load_documents, resolve
+from raftchaos.model.loader import load_documents, resolve
 
 PAGE = Path(__file__).parents[3] / "docs" / "experiments.md"
 EXAMPLES = re.findall(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.for_people import fault_view, redact_experiment
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration
-from raftchaos.model.weak_spots import Exploration
+from raftchaos.model.explore.findings import Exploration
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.redaction import fault_view, redact_experiment
+from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration
 from raftchaos.records.record import from_plain, pack, unpack
 
 LOAD = [{"name": "shoppers", "url": "http://shop/", "requestsPerSecond": 10}]

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.loading import load_files, parse_submission, resolve
-from raftchaos.model.variables import VariableOverrides
+from raftchaos.model.loader import load_files, parse_submission, resolve
+from raftchaos.model.spec.variables import VariableOverrides
 
 WORDS = """
 ms|slow.ms|slow['ms']|ms + 1|ms ~ 's'|ms * 2|list[0]|list[9]|zone == 'eu'|not ms|true|false|none|nobody|1 / 0||{%|

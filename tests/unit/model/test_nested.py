@@ -6,8 +6,8 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.checking import referenced_documents, top_level_experiments
-from raftchaos.model.loading import load_documents, parse_submission, resolve
+from raftchaos.model.loader import load_documents, parse_submission, resolve
+from raftchaos.model.validation.document import referenced_documents, top_level_experiments
 
 
 def document(name: str, steps: str, more: str = "") -> str:

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.records.record import pack, unpack
 
 HEAD = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: test}\nspec:\n"

@@ -8,9 +8,9 @@ import pytest
 from msgspec import Meta, field
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.part import INTERNAL, ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, document_fields
-from raftchaos.model.schemas import schema_of
+from raftchaos.model.schema.base import INTERNAL, ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, document_fields
+from raftchaos.model.schema.json_schema import schema_of
+from raftchaos.model.schema.validator import parse_model_or_raise
 
 Even = Annotated[int, Meta(ge=0, le=10), Constraint(lambda number: number % 2 == 0, "an even number")]
 

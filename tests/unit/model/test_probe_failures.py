@@ -8,9 +8,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model import probe_failures as failures
-from raftchaos.model.probe_failure_messages import describe_failure
-from raftchaos.model.probe_failures import MAX_FAILURE_BYTES, MAX_TEXT_BYTES, ProbeFailure
+from raftchaos.model.probes import failures
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import MAX_FAILURE_BYTES, MAX_TEXT_BYTES, ProbeFailure
 from raftchaos.records.record import from_plain, pack, to_plain, unpack
 
 SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [

@@ -9,12 +9,12 @@ import pytest
 import yaml
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.for_people import redact_experiment
-from raftchaos.model.loading import load_documents, resolve
+from raftchaos.model.loader import load_documents, resolve
 from raftchaos.model.probes import PROBES, probe_type
-from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
-from raftchaos.model.schemas import schema_of
-from raftchaos.model.steady_state import Probe
+from raftchaos.model.redaction import redact_experiment
+from raftchaos.model.schema.json_schema import schema_of
+from raftchaos.model.spec.steady_state import Probe
+from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration, ResolvedProbe, SourcePolicy, TargetRule
 
 URL = {"url": "http://shop"}
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.problem_text import format_expectation, format_problem
-from raftchaos.model.violations import (
+from raftchaos.model.schema.error_text import format_expectation, format_problem
+from raftchaos.model.schema.violations import (
     ExclusiveFields,
     FieldConflict,
     NoMatchingForm,

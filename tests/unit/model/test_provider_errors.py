@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from raftchaos.model.provider_errors import Provider, provider_error_response
+from raftchaos.model.faults.provider_errors import Provider, provider_error_response
 
 
 @pytest.mark.parametrize("provider", get_args(Provider))

@@ -13,13 +13,13 @@ import pytest
 from raftchaos import limits
 from raftchaos.errors import NotFound
 from raftchaos.hints import DidYouMean
-from raftchaos.model.documents import DOCUMENT_KINDS
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import parse_model_or_raise
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
-from raftchaos.model.schemas import schema_of
-from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.schema.json_schema import schema_of
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.spec.documents import DOCUMENT_KINDS
+from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.templates import TEMPLATES, template
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 

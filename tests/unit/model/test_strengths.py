@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.resolved import ResolvedOrchestration, StepStage
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.state.resolved import ResolvedOrchestration, StepStage
 from raftchaos.records.record import unpack
 
 DOCUMENT = """

@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model.schedule_document import ScheduleSpec
-from raftchaos.model.schedules import ScheduleTiming
-from raftchaos.model.timetable import latest_due_ms, next_due_ms
+from raftchaos.model.cron import latest_due_ms, next_due_ms
+from raftchaos.model.spec.schedule import ScheduleSpec
+from raftchaos.model.state.schedules import ScheduleTiming
 
 ZONES = [
     "Africa/Cairo", "Africa/Casablanca", "America/Havana", "America/New_York", "America/Santiago", "America/Sao_Paulo",

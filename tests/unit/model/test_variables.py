@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.expressions import evaluate
-from raftchaos.model.loading import load_documents, load_files, parse_schedule, parse_submission, resolve
-from raftchaos.model.problems import ExpressionError
-from raftchaos.model.resolved import Condition
-from raftchaos.model.variables import VariableOverrides
+from raftchaos.model.loader import load_documents, load_files, parse_schedule, parse_submission, resolve
+from raftchaos.model.schema.errors import ExpressionError
+from raftchaos.model.schema.expressions import evaluate
+from raftchaos.model.spec.variables import VariableOverrides
+from raftchaos.model.state.resolved import Condition
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 HEAD = """\
@@ -236,7 +236,7 @@ def test_a_document_full_of_expressions_is_refused_soon() -> None:
 
 def test_jinja_is_loaded_for_expressions_only() -> None:
     code = (
-        "import sys; from raftchaos.model.loading import load_documents; "
+        "import sys; from raftchaos.model.loader import load_documents; "
         f"load_documents({MINIMAL_DOCUMENT!r}, 'a.yaml'); sys.exit('jinja2' in sys.modules)"
     )
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

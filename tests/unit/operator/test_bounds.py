@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.problems import Origin, Problems
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.schema.errors import Origin, Problems
 from raftchaos.operator.bounds import OperatorPolicy, risk_warnings
 
 

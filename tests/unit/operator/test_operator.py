@@ -17,7 +17,7 @@ from raftchaos.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
 from raftchaos.kubernetes import Json
 from raftchaos.model.api.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.model.api.tasks import Tasks
-from raftchaos.model.statuses import ConcurrencyPolicy
+from raftchaos.model.state.statuses import ConcurrencyPolicy
 from raftchaos.operator.bounds import OperatorPolicy
 from raftchaos.operator.deciding import FINALIZER, TASK_ANNOTATION, ExperimentResource
 from raftchaos.operator.kubernetes import ApiServerClient

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.model.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.status import ResourcePhase, ResourceStatus
 from raftchaos.records.record import from_plain, to_plain
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.clock import SystemClock
 from raftchaos.errors import Conflict, HostEnvironmentError
-from raftchaos.model.nodes import Node
+from raftchaos.model.state.nodes import Node
 from raftchaos.peer.ending import ShutdownMonitor
 
 _HANGS = """

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from raftchaos.kubernetes import NODE_LABEL
-from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.peer import lost_nodes
 from tests.support.waiting import until
 

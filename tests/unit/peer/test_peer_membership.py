@@ -16,7 +16,7 @@ from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.model.nodes import Node
+from raftchaos.model.state.nodes import Node
 from raftchaos.peer.membership import PeerReplica, is_admitted, open_replica
 from raftchaos.subprocesses.launch import free_port
 from tests.support.consensus.virtual_cluster import append_entries

@@ -15,8 +15,8 @@ from raftchaos import limits
 from raftchaos.core.fsm.callers import CALLER, Caller
 from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.errors import Busy
-from raftchaos.model.nodes import NodeStatus
-from raftchaos.model.roles import Role
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.roles import Role
 from raftchaos.peer.peers import PeerFanout
 
 PROBLEM = b'{"code": "busy", "detail": "not\\u001b[31m now", "status": 503}'

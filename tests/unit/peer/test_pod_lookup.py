@@ -8,10 +8,10 @@ import pytest
 
 from raftchaos.errors import Refused
 from raftchaos.kubernetes import NODE_LABEL, Kubernetes
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.nodes import Node
-from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
-from raftchaos.model.resolved import PodRule, ResolvedOrchestration
+from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
+from raftchaos.model.loader import parse_submission
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import PodRule, ResolvedOrchestration
 from raftchaos.peer.pod_lookup import CONSENT_ANNOTATION, choose_pods, resolve_pods
 
 PEERS = {"worker-1": "node-1", "worker-2": "node-2"}

@@ -13,7 +13,7 @@ from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, FaultUpdate
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.traffic_bucket import REQUEST, TrafficBucket
-from raftchaos.model.events import Event, EventType
+from raftchaos.model.state.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.recorder import AnalyticsFeed
 from raftchaos.proxy.control.supervisor import ProxySupervisor

@@ -12,8 +12,8 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.resolved import ResolvedLoad
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.peer import task_files
 from raftchaos.peer.task_files import ReportStore
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe

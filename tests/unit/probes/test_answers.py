@@ -14,7 +14,8 @@ from multidict import CIMultiDict
 
 from raftchaos import limits
 from raftchaos.address import is_link_local
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.base import TextExpected
+from raftchaos.model.probes.failures import (
     AlertFiring,
     AlertRuleBroken,
     AlertRuleMissing,
@@ -39,7 +40,6 @@ from raftchaos.model.probe_failures import (
     UnsupportedResultType,
     excerpt,
 )
-from raftchaos.model.probes.base import TextExpected
 from raftchaos.model.probes.http import BodyExpected, HttpExpected
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.probes.prometheus import PrometheusExpected

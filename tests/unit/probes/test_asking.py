@@ -23,7 +23,7 @@ from aiohttp.test_utils import RawTestServer
 
 from raftchaos import limits
 from raftchaos.model import probes
-from raftchaos.model.probe_failures import (
+from raftchaos.model.probes.failures import (
     AddressForbidden,
     ClosedAfterAccept,
     ConnectionBroken,
@@ -53,7 +53,7 @@ from raftchaos.model.probe_failures import (
     UnexpectedStatus,
     UnsupportedProbe,
 )
-from raftchaos.model.resolved import ResolvedProbe
+from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes import local, powers, reaching
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.ledger import WriteAuditSpec, protocol_of
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import NewestRecordsMissing, NoRecordsListed, ProbeFailure, RecordsDisappearing
-from raftchaos.model.resolved import ResolvedLoad
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import NewestRecordsMissing, NoRecordsListed, ProbeFailure, RecordsDisappearing
+from raftchaos.model.spec.write_audit import WriteAuditSpec, protocol_of
+from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.ledgers import kafka, keeping
 from raftchaos.probes.ledgers.store import StoreResponseError

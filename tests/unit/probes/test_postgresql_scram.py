@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from raftchaos.model.load import LoadParameters
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.ledgers.postgresql import PostgreSqlStore
 from raftchaos.probes.ledgers.store import StoreResponseError

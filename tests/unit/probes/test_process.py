@@ -17,9 +17,9 @@ from aiohttp.test_utils import RawTestServer
 from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import FileUnreadable, HelperFailed, SecretUnavailable
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess

@@ -16,8 +16,8 @@ import pytest
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import (
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ConnectFailed,
@@ -29,7 +29,7 @@ from raftchaos.model.probe_failures import (
     TlsHandshakeFailed,
     TooManyOpenRequests,
 )
-from raftchaos.model.resolved import ResolvedLoad
+from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.asking import ProbePolicy
 from raftchaos.probes.loads import LoadRunner
 from raftchaos.probes.means import DirectAccess

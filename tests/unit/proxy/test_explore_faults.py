@@ -10,9 +10,9 @@ from h2.exceptions import StreamClosedError
 
 from raftchaos import limits
 from raftchaos.core.explore.messages import Assignment, InjectionCounts, ProxyObservation
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.proxy_faults import ALL_PROXY_FAULTS, INTERNAL_FAULTS, PROXY_FAULTS
-from raftchaos.model.proxy_faults.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES, validate_candidate
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, INTERNAL_FAULTS, PROXY_FAULTS
+from raftchaos.model.faults.proxy.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES, validate_candidate
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults.explore import Explore
 from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo

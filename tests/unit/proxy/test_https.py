@@ -14,8 +14,8 @@ import pytest
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.model.described import explain_no_effect
-from raftchaos.model.faults import FAULTS
+from raftchaos.model.catalog_text import explain_no_effect
+from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService

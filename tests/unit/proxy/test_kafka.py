@@ -10,7 +10,7 @@ from kafka import errors as known
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.proxy_faults.kafka_error import KafkaErrorName
+from raftchaos.model.faults.proxy.kafka_error import KafkaErrorName
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.faults.kafka_error import KafkaError
 from raftchaos.proxy.stats.counters import STATUS_STRIDE

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.pod_probes import GRPC_HEALTH_PATH, KubeletProbe
-from raftchaos.model.proxy_faults import PROXY_FAULTS
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, headers_frame

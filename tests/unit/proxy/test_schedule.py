@@ -11,7 +11,7 @@ from msgspec import convert
 from raftchaos.agent.listening import listen_on
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused
-from raftchaos.model.parameters import Pulse
+from raftchaos.model.faults.base import Pulse
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.runtime.fault_table import FaultTable, PulseSchedule, pulse_schedule

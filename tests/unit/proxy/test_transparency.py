@@ -10,7 +10,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.described import describe_missed_traffic
+from raftchaos.model.catalog_text import describe_missed_traffic
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.http1.framing import UNFOLLOWED_OTHER

@@ -15,9 +15,9 @@ from raftchaos.core.fsm.task_history import (
 )
 from raftchaos.core.stats.traffic_bucket import REQUEST, PendingRequests, TrafficBucket
 from raftchaos.model.api.report import ProbeState, ReportedTraffic
-from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failures import UnexpectedStatus
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import UnexpectedStatus
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.report.words import phase_cells
 from tests.support.probe_results import RESOLVER_DOWN
 from tests.support.report import experiment_reports

@@ -13,10 +13,7 @@ from raftchaos.cli.output import as_yaml
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.mcp.answers import Task
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.resolved import ProbePhase, ResolvedOrchestration
-from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.weak_spots import (
+from raftchaos.model.explore.findings import (
     FaultSetResult,
     FaultSetState,
     Findings,
@@ -25,6 +22,9 @@ from raftchaos.model.weak_spots import (
     ProxyReach,
     UndecidedReason,
 )
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration
+from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.report import render_reports
 from raftchaos.report.regression import regression_experiment
 from raftchaos.report.weak_spots import summary_lines

@@ -11,9 +11,9 @@ import pytest
 from h2.exceptions import ProtocolError
 
 from raftchaos.cli.output import as_yaml
-from raftchaos.model.loading import load_documents, resolve
-from raftchaos.model.proxy_faults.explore import PER_REQUEST_TYPES
-from raftchaos.model.weak_spots import Findings, HeaderPropagation, ProxyReach
+from raftchaos.model.explore.findings import Findings, HeaderPropagation, ProxyReach
+from raftchaos.model.faults.proxy.explore import PER_REQUEST_TYPES
+from raftchaos.model.loader import load_documents, resolve
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import FAULTS, TrafficFault
 from raftchaos.report.regression import regression_experiment

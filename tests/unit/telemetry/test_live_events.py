@@ -12,7 +12,7 @@ import pytest
 from raftchaos import logs
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.stats.counters import Meter
-from raftchaos.model.events import Event, EventType
+from raftchaos.model.state.events import Event, EventType
 from raftchaos.telemetry.live_events import LiveEvents
 
 BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "way": "token:abc"}

@@ -25,8 +25,8 @@ from raftchaos.core.stats.operations import Operation
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.model.api.analytics import Insight
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
-from raftchaos.model.events import Event, EventType
-from raftchaos.model.runs import RunId
+from raftchaos.model.state.events import Event, EventType
+from raftchaos.model.state.runs import RunId
 from raftchaos.telemetry.catalogue import METRICS, max_series
 from raftchaos.telemetry.catalogue.metric import DynamicLabel
 from raftchaos.telemetry.counts import PeerCounters

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.proxy_faults.grpc import HTTP_STATUSES
+from raftchaos.model.faults.proxy.grpc import HTTP_STATUSES
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.protocols.http1.framing import ExchangeObserver

@@ -29,8 +29,8 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import outbound_redirect
 from raftchaos.faults.network import host_resolver, netns, nftables, target_resolver
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.model.described import explain_no_effect
-from raftchaos.model.resolved import Pod
+from raftchaos.model.catalog_text import explain_no_effect
+from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts

@@ -11,7 +11,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.api.toxiproxy.toxics import EXTENSION_TYPES, parse_toxic, with_attributes
 from raftchaos.errors import UsageError
-from raftchaos.model.faults import FAULTS as TYPES
+from raftchaos.model.faults.catalog import FAULTS as TYPES
 from raftchaos.proxy.faults import FAULTS
 from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
 

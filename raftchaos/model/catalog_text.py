@@ -1,0 +1,270 @@
+"""Descriptions of faults for users: the catalog as plain data and as Markdown, and why a fault had no effect.
+
+The catalog is derived from the same classes that validate documents. The explanations are derived from a fault's
+*effect*, the counters that it collected while it was active.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, get_args
+
+from raftchaos.model.faults.base import TIMING_PARAMETERS, Every, FaultType, Pulse, Symptom
+from raftchaos.model.schema.base import FieldInfo, SpecModel, document_fields, find_nested_model
+
+PAGE_HEADER: Final = """# The faults
+
+This page is generated from the catalogue (`make pages`); do not edit it.
+`raftchaos fault types` shows the same, and whether a machine has what a fault needs.
+
+A *continuous* fault lasts as long as its step. It has a lease and is reverted whatever happens to its peer. A *oneShot*
+fault happens once and has nothing to revert; it is never retried, even when it is unknown whether it happened. It
+lasts until what it ended, or what replaces that, serves again, at most as long as its step. A process that got SIGTERM
+or SIGINT is waited for until it has ended.
+
+"""
+
+REPETITION_PARAMETERS: Final[tuple[tuple[str, str, Any], ...]] = (
+    ("pulse", "Activates and deactivates any continuous fault repeatedly, within one run and one undo record.", Pulse),
+    ("every", "Repeats any one-shot fault while its step lasts.", Every),
+)
+
+
+_SKIPPED_PROTOCOLS: Final = {
+    "skipped_tls": "TLS",
+    "skipped_http2": "HTTP/2",
+    "skipped_websock": "WebSocket",
+    "skipped_redis": "Redis' protocol",
+    "skipped_kafka": "Kafka's protocol",
+    "skipped_mysql": "MySQL's protocol",
+    "skipped_postgresql": "PostgreSQL's protocol",
+    "skipped_not_http": "what is no HTTP",
+}
+"""The counters of connections that an HTTP fault had to skip, with the protocol that they used."""
+
+_UNAFFECTED_REASONS: Final = {
+    "unmatched": "not matched",
+    "control": "not in the sample",
+    "passed": "let through",
+    "unchanged": "of a form that not all readers take alike",
+}
+"""The counters of connections and requests that a fault saw but did not affect, with the reason."""
+
+_UNPARSED_REQUEST_CAUSES: Final = {
+    "unfollowed_size": "a message whose length can be read in two ways",
+    "unfollowed_lines": "a message whose lines can be read in two ways",
+    "unfollowed_long": "a head that is too long",
+    "unfollowed_other": "bytes that are no HTTP",
+}
+"""The counters of requests that passed unparsed on an HTTP connection, with the input that stopped the parser."""
+
+
+_UNREADABLE_CONNECTION_CAUSES: Final = {
+    "unread_tls": "with TLS (add the proxy with --tls refuse, or with --tls starttls and a certificate)",
+    "unread_compressed": "with compression (turn it off in the client)",
+    "unread_pinned": "whose client refused the certificate of the proxy",
+    "unread_other": "with bytes that the proxy does not understand",
+}
+"""The counters of connections that a protocol fault could not read, with the cause.
+
+The clients of these connections may have sent requests that the fault should have rejected. Connections that only
+listen are counted separately, as `unread_subscribed`.
+"""
+
+_DEFAULT_CLAUSE: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
+
+
+def fault_type_to_dict(fault: FaultType) -> dict[str, Any]:
+    """Return a catalog entry as plain data, including the default and description of each parameter."""
+    fields = {field.key: field for field in document_fields(fault.parameters)}
+    return {
+        "type": fault.type,
+        "kind": fault.kind,
+        "summary": fault.summary,
+        "shows": fault.symptom,
+        "needs": list(fault.needs),
+        "protocol": fault.protocol,
+        "revertSeconds": fault.revert_seconds,
+        "example": dict(fault.example),
+        "parameters": [_field_to_dict(fields[name]) for name in fault.parameters.field_names()],
+    }
+
+
+def sort_by_symptom(faults: Iterable[FaultType]) -> list[FaultType]:
+    """Sort fault types so that those with the same symptom are adjacent."""
+    return sorted(faults, key=lambda fault: (get_args(Symptom).index(fault.symptom), fault.type))
+
+
+def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str, int]) -> str:
+    """Return a sentence that explains why a fault had no effect.
+
+    Args:
+        fault: The fault's type, or None for a plug-in.
+        target: The target, as `KIND:NAME`.
+        effect: The fault's counters.
+    """
+    target_text = target.replace(":", " ", 1)
+    if describe_unreadable_connections(effect):
+        return describe_missed_traffic(effect)
+    for counter, protocol in _SKIPPED_PROTOCOLS.items():
+        if fault is not None and effect.get(counter):
+            return explain_protocol_mismatch(protocol, fault.type, target_text)
+    if missed := describe_missed_traffic(effect):
+        return missed
+    if effect.get("ignored"):
+        return f"{target_text} ignores the signal, or does not take it"
+    unaffected = [
+        f"{effect[counter]} {reason}" for counter, reason in _UNAFFECTED_REASONS.items() if effect.get(counter)
+    ]
+    if fault is not None and fault.protocol and unaffected:
+        return f"what reached {target_text} was left alone: {', '.join(unaffected)}"
+    traffic = next((f"{counter}: {effect[counter]}" for counter in ("bytes", "connections") if effect.get(counter)), "")
+    if fault is not None and fault.protocol and traffic:
+        if fault.protocol == "http":
+            return f"no request on which {fault.type} acts went through {target_text} ({traffic})"
+        return f"{fault.type} changed nothing of what went through {target_text} ({traffic})"
+    activity = "under the fault" if fault is None else fault.activity_phrase
+    traffic_noun = {"http": "request", "tcp": "traffic"}.get("" if fault is None else str(fault.protocol))
+    return (
+        f"no {traffic_noun} reached {target_text} {activity}"
+        if traffic_noun
+        else f"nothing was touched at {target_text} {activity}"
+    )
+
+
+def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
+    """Return those counters of an effect that report connections which the fault could not read."""
+    return {counter: effect[counter] for counter in _UNREADABLE_CONNECTION_CAUSES if effect.get(counter)}
+
+
+def describe_unreadable_connections(effect: Mapping[str, int]) -> str:
+    """Return a phrase such as "could not touch 3 connections with TLS", or "" if all connections were readable."""
+    causes = [
+        (effect[counter], cause) for counter, cause in _UNREADABLE_CONNECTION_CAUSES.items() if effect.get(counter)
+    ]
+    listing = ", ".join(f"{_count_noun(count, 'connection')} {cause}" for count, cause in causes)
+    return f"could not touch {listing}" if listing else ""
+
+
+def _count_noun(count: int, noun: str) -> str:
+    return f"{count} {noun}s" if count > 1 else f"{count} {noun}"
+
+
+def describe_missed_traffic(effect: Mapping[str, int]) -> str:
+    """Return a sentence about the traffic that a fault missed, or "" if it missed none.
+
+    Traffic is missed if its connection is unreadable, rejects the proxy's certificate or predates the fault, or if the
+    proxy can no longer parse its messages.
+    """
+    if unreadable := describe_unreadable_connections(effect):
+        return f"the fault {unreadable}"
+    if refused := effect.get("distrusted"):
+        return f"clients refused the certificate of the proxy {_count_noun(refused, 'time')}"
+    if escaped := effect.get("escaped"):
+        return f"calls may have escaped the fault on {_count_noun(escaped, 'connection')} that the pod had before"
+    causes = [(effect[counter], cause) for counter, cause in _UNPARSED_REQUEST_CAUSES.items() if effect.get(counter)]
+    phrases = [f"{_count_noun(count, 'request')} after {cause}" for count, cause in causes]
+    if kafka_count := effect.get("unfollowed_kafka"):
+        phrases.append(f"{kafka_count} of Kafka's messages, which were too large, or of a version that is not known")
+    return f"not followed: {', '.join(phrases)}" if phrases else ""
+
+
+def explain_protocol_mismatch(protocol: str, fault: str, proxy: str) -> str:
+    """Return a sentence that explains why an HTTP fault has no effect at a proxy that relays another protocol."""
+    return f"{proxy} relays {protocol}, in which {fault} sees no request"
+
+
+def render_catalog_page(
+    faults: Iterable[FaultType], describe_need: Callable[[str], tuple[str, str]], scenarios: Mapping[str, str]
+) -> str:
+    """Return the catalog as a Markdown page.
+
+    Args:
+        faults: The fault types.
+        describe_need: A function that returns the description of a host requirement, and how to meet it.
+        scenarios: The summary of each built-in scenario, by name.
+    """
+    fault_types = list(faults)
+    lines = [PAGE_HEADER.rstrip("\n"), "", "| fault | users see | kind | what it does |", "|---|---|---|---|"]
+    lines += [
+        f"| [{fault.type}](#{fault.type}) | {fault.symptom} | {fault.kind} | {_escape_table_cell(fault.summary)} |"
+        for fault in sort_by_symptom(fault_types)
+    ]
+    for name, summary, model in REPETITION_PARAMETERS:
+        lines += ["", f"## {name}", "", summary, "", *render_field_table(document_fields(model))]
+    documented_under: dict[type[SpecModel], str] = {}
+    for fault in fault_types:
+        lines += _render_fault_section(fault, describe_need, documented_under)
+    lines += ["", "## Built-in scenarios", "", "| scenario | what it does |", "|---|---|"]
+    lines += [f"| {name} | {_escape_table_cell(summary)} |" for name, summary in scenarios.items()]
+    return "\n".join(lines) + "\n"
+
+
+def _render_fault_section(
+    fault: FaultType, describe_need: Callable[[str], tuple[str, str]], documented_under: dict[type[SpecModel], str]
+) -> list[str]:
+    """Return the lines for one fault. `documented_under` records where each nested model was first described."""
+    lines = ["", f"## {fault.type}", "", f"{fault.summary[:1].upper()}{fault.summary[1:]} ({fault.kind}).", ""]
+    for need in fault.needs:
+        requirement, remedy = describe_need(need)
+        lines.append(f"- needs {requirement}: {remedy}")
+    if fault.protocol:
+        tls_note = ", of TLS only if the proxy ends it" if fault.protocol == "http" else ""
+        lines.append(f"- works on {fault.protocol} streams{tls_note}")
+    if fault.parameters.supports_pods:
+        lines.append("- can be done to [pods of Kubernetes](kubernetes.md#faults-in-pods)")
+    own_fields = [field for field in document_fields(fault.parameters) if field.key not in TIMING_PARAMETERS]
+    lines += ["", *render_field_table(own_fields)] if own_fields else ["", "No parameters of its own."]
+    for field in own_fields:
+        nested_model = find_nested_model(field.type)
+        key = field.key
+        if nested_model in documented_under:
+            lines += [
+                "",
+                f"Fields of `{key}`: see [{documented_under[nested_model]}](#{documented_under[nested_model]}).",
+            ]
+        elif nested_model is not None:
+            documented_under[nested_model] = fault.type
+            lines += ["", f"Fields of `{key}`:", "", *render_field_table(document_fields(nested_model))]
+    if fault.example:
+        lines += ["", f"Minimal parameters: `{json.dumps(dict(fault.example))}`"]
+    return lines
+
+
+def render_field_table(fields: Iterable[FieldInfo]) -> list[str]:
+    """Return the lines of a Markdown table of fields with their defaults and descriptions, required ones first."""
+    rows = sorted(map(_field_to_dict, fields), key=lambda row: not row["required"])
+    return [
+        "| name | default | meaning |",
+        "|---|---|---|",
+        *(
+            f"| {row['name']} | {_format_default(row)} | {_escape_table_cell(_format_description(row))} |"
+            for row in rows
+        ),
+    ]
+
+
+def _field_to_dict(field: FieldInfo) -> dict[str, Any]:
+    default = field.default.to_document() if isinstance(field.default, SpecModel) else field.default
+    return {"name": field.key, "default": default, "required": field.required, "description": field.description}
+
+
+def _format_default(row: Mapping[str, Any]) -> str:
+    default = row["default"]
+    if row["required"]:
+        return "required"
+    if default is None or isinstance(default, dict) or default in ("", []):
+        return ""
+    is_integral = isinstance(default, float) and default.is_integer()
+    return f"`{json.dumps(int(default) if is_integral else default)}`"
+
+
+def _format_description(row: Mapping[str, Any]) -> str:
+    """Return a field's description without its mention of the default, if that has a column of its own."""
+    return _DEFAULT_CLAUSE.sub("", row["description"]) if _format_default(row) else row["description"]
+
+
+def _escape_table_cell(text: str) -> str:
+    return text.replace("|", "\\|")

@@ -1,0 +1,144 @@
+"""Computation of the times at which a schedule is due: by cron line, once, or at random.
+
+Only one peer computes a due time, and the result goes into the replicated log. Peers could otherwise disagree, because
+time zone rules change and libraries treat daylight saving time differently.
+
+As in Debian's cron, a daily job runs exactly once a day. If its hour is skipped, it runs just afterward, and if its
+hour is repeated, it runs the first time.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from raftchaos.model.state.schedules import ScheduleTiming
+
+CRON_MACROS: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+"""The macros that cron and Kubernetes accept, and the cron lines that they stand for."""
+
+_CRON_FIELD_SIZES: Final = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
+"""The number of values of each cron field. A larger step would silently mean once per cycle of the field."""
+_WEEKDAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_WINDOW: Final = re.compile(r"(?:(\w{3})(?:-(\w{3}))? )?(\d{1,2}):([0-5]\d)-(\d{1,2}):([0-5]\d)")
+_WINDOW_LOOKAHEAD_DAYS: Final = 8  # Every window opens within this many days.
+_CRON_RESOLUTION_MS: Final = 60_000
+_SHORTEST_GAP_SECONDS: Final = 0.002  # A shorter gap could round to the same millisecond and fire twice.
+
+
+def next_due_ms(timing: ScheduleTiming, after_ms: int, name: str) -> int:
+    """Return the first due time after `after_ms`, in milliseconds since the epoch, or 0 if there is none.
+
+    Random times have exponentially distributed gaps, and one that misses the window is moved to a random point in the
+    next window. They are derived from `name` and `after_ms`, so the same arguments always give the same result.
+
+    Raises:
+        ValueError: The cron line or the window is invalid, or the schedule has no time at all.
+    """
+    if timing.at_ms:
+        return timing.at_ms if timing.at_ms > after_ms else 0
+    zone = ZoneInfo(timing.time_zone)
+    if timing.cron:
+        times_ms = map(_to_epoch_ms, _cron_times(timing.cron, datetime.fromtimestamp(after_ms / 1000, zone)))
+        # In a repeated hour, only the first pass counts.
+        due_ms = next((time_ms for time_ms in times_ms if time_ms > after_ms), 0)
+        if not due_ms:
+            raise ValueError(f"found the cron line {timing.cron!r}, which is never due")
+        return due_ms
+    if not timing.mean_seconds:
+        raise ValueError("found no time")  # A mean of zero would make it due all the time.
+    gap_draw, window_draw = _uniform_pair(f"{name}/{after_ms}")
+    gap_seconds = max(-math.log(1 - gap_draw) * timing.mean_seconds, _SHORTEST_GAP_SECONDS)
+    candidate = datetime.fromtimestamp(after_ms / 1000 + gap_seconds, zone)
+    if not timing.window:
+        return _to_epoch_ms(candidate)
+    opens, closes = next(
+        interval for interval in _window_intervals(timing.window, candidate) if interval[1] > candidate
+    )
+    return _to_epoch_ms(candidate if candidate >= opens else opens + window_draw * (closes - opens))
+
+
+def latest_due_ms(timing: ScheduleTiming, due_ms: int, now_ms: int) -> int:
+    """Return the last due time from `due_ms` to `now_ms`, since missed runs are not made up for.
+
+    Only a cron schedule can have missed several times. The others get their next time only after `due_ms` is handled.
+    """
+    if not timing.cron:
+        return due_ms
+    latest_ms = due_ms
+    lookback_ms = _CRON_RESOLUTION_MS
+    while now_ms - lookback_ms > due_ms:  # Search backward in doubling steps, since an outage may have lasted weeks.
+        if (first_ms := next_due_ms(timing, now_ms - lookback_ms, "")) <= now_ms:
+            latest_ms = first_ms
+            break
+        lookback_ms *= 2
+    while (next_ms := next_due_ms(timing, latest_ms, "")) <= now_ms:
+        latest_ms = next_ms
+    return latest_ms
+
+
+def _cron_times(line: str, after: datetime) -> Iterator[datetime]:
+    from cronsim import CronSim, CronSimError
+
+    fields = CRON_MACROS.get(line.strip(), line)
+    if len(fields.split()) != 5:  # The library would also accept a sixth field for seconds.
+        raise ValueError(f"found the cron line {line!r}, expected five fields, or a word such as @daily")
+    for field, (unit, size) in zip(fields.split(), _CRON_FIELD_SIZES.items(), strict=True):
+        if any(step.isdigit() and int(step) > size for step in re.findall(r"/(\w+)", field)):
+            raise ValueError(
+                f"found {field} for the {unit} of the cron line {line!r}, expected a step of at most {size}: no line "
+                "can express a larger one; use `meanSecondsBetween`"
+            )
+    try:
+        return CronSim(fields, after)
+    except CronSimError as error:
+        raise ValueError(f"found the cron line {line!r}: {error}") from None
+
+
+def _window_intervals(window: str, around: datetime) -> Iterator[tuple[datetime, datetime]]:
+    """Yield the opening and closing times of a window such as `Mon-Fri 10:00-16:00`, from the day before `around`."""
+    match = _WINDOW.fullmatch(window.strip().lower())
+    if match is None or any(day and day not in _WEEKDAYS for day in match.group(1, 2)):
+        raise ValueError(f"found the window {window!r}, expected one such as Mon-Fri 10:00-16:00")
+    if match[1]:
+        first_day = _WEEKDAYS.index(match[1])
+        last_day = _WEEKDAYS.index(match[2] or match[1])
+    else:
+        first_day = 0
+        last_day = len(_WEEKDAYS) - 1
+    weekdays = {(first_day + step) % 7 for step in range((last_day - first_day) % 7 + 1)}
+    opens = timedelta(hours=int(match[3]), minutes=int(match[4]))
+    closes = timedelta(hours=int(match[5]), minutes=int(match[6]))
+    day = timedelta(days=1)
+    if opens >= day or closes > day or opens == closes:
+        raise ValueError(f"found the window {window!r}, expected two different times from 0:00 to 24:00")
+    if closes < opens:  # The window spans midnight, and belongs to the day on which it opens.
+        closes += day
+    midnight = around.replace(hour=0, minute=0, second=0, microsecond=0, fold=0)
+    for day_offset in range(-1, _WINDOW_LOOKAHEAD_DAYS):  # Yesterday's window may still be open.
+        day_start = midnight + day_offset * day
+        if day_start.weekday() in weekdays:
+            yield day_start + opens, day_start + closes
+
+
+def _uniform_pair(seed: str) -> tuple[float, float]:
+    """Derive two pseudorandom numbers in [0, 1) from a seed."""
+    digest = hashlib.sha256(seed.encode()).digest()
+    return int.from_bytes(digest[:6]) / 2**48, int.from_bytes(digest[6:12]) / 2**48
+
+
+def _to_epoch_ms(moment: datetime) -> int:
+    return int(moment.astimezone(UTC).timestamp() * 1000)

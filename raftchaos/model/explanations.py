@@ -1,0 +1,93 @@
+"""Explain the reasons and verdicts of tasks in plain words.
+
+`typical_causes` adds a hint about what usually makes a service fail under a given kind of fault.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.tasks import TaskRow, TaskView
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.state.statuses import (
+    NODE_DRAINED,
+    NODE_REMOVED,
+    InterruptReason,
+    ReasonCategory,
+    TaskStatus,
+    Verdict,
+)
+
+_RUN_REASON_TEXTS: Final[dict[str, str]] = {
+    InterruptReason.STEADY_STATE: "the service failed",
+    InterruptReason.NOT_WELL: "the service was not healthy before the first fault, so none was injected",
+    InterruptReason.UNKNOWN: "it is unknown whether the service is healthy",
+    InterruptReason.BROKE: "the service did not survive it",
+    InterruptReason.LEASE: "the node could not reach a majority, so its faults were reverted automatically",
+    InterruptReason.NODE_FAILED: "the node failed, or could not reach a majority",
+    InterruptReason.RESTART: "its peer was restarted",
+    InterruptReason.STEP_FAILED: "a step failed",
+    NODE_DRAINED: "the node was drained",
+    NODE_REMOVED: "the node was removed",
+}
+CATEGORY_HEADINGS: Final = {
+    ReasonCategory.STEADY_STATE: _RUN_REASON_TEXTS[InterruptReason.STEADY_STATE],
+    ReasonCategory.NOT_WELL: _RUN_REASON_TEXTS[InterruptReason.NOT_WELL],
+    ReasonCategory.UNKNOWN: _RUN_REASON_TEXTS[InterruptReason.UNKNOWN],
+    ReasonCategory.ASSERTION: "an assertion does not hold",
+    ReasonCategory.UNDECIDED: "it is unknown whether an assertion holds",
+    ReasonCategory.NO_EVIDENCE: "",  # Its reasons need no introduction.
+    ReasonCategory.STEP_FAILED: _RUN_REASON_TEXTS[InterruptReason.STEP_FAILED],
+    ReasonCategory.DEADLINE: "deadline",
+    ReasonCategory.HOOK: "hook",
+}
+"""The words that introduce the reasons of a task."""
+
+
+def explain_run_reason(run_reason: str) -> str:
+    """Return the reason of a run in plain words. An error message from its node is returned unchanged."""
+    return _RUN_REASON_TEXTS.get(run_reason, run_reason)
+
+
+def explain_task(task: TaskRow) -> str:
+    """Return the reasons of a task in plain words, after the heading of their category."""
+    heading = CATEGORY_HEADINGS[task.reason_category] if task.reason_category else ""
+    return ": ".join(filter(None, (heading, _reason_texts(task))))
+
+
+def _reason_texts(task: TaskRow) -> str:
+    return "; ".join(reason.text for reason in task.reasons)
+
+
+def explain_verdict(task: TaskRow) -> str:
+    """Return one line that explains the verdict of a finished task."""
+    service = task.service
+    assertion_count = len(service.assertions) if service else 0
+    probes = service.probes if service else ()
+    # The verdict "failed" makes the heading "the service failed" redundant.
+    clauses = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
+    if task.status is TaskStatus.CANCELLED and task.reason != task.status:
+        # The reason is the message of the caller who cancelled the task.
+        clauses = [f"{task.status}: {task.reason}"]
+    if task.verdict is Verdict.PASSED and assertion_count:
+        clauses.insert(0, "all assertions hold" if assertion_count > 1 else "its assertion holds")
+    if task.verdict is Verdict.PASSED and not task.reason and (probes or not assertion_count):
+        clauses.insert(0, "the service kept its steady state")
+    if service and service.recovered_ms:
+        seconds = f"{service.recovered_ms / 1000:.1f}".removesuffix(".0")
+        clauses.append(f"it recovered {seconds} s after the last fault")
+    return "; ".join(filter(None, clauses))
+
+
+_CAUSES_BY_SYMPTOM: Final = {
+    "slow": "a missing or long client timeout; sequential calls whose delays add up",
+    "down": "an unhandled error; a missing client timeout; long waits between retries",
+    "wrong": "an unhandled error; a response that is used without validation",
+}
+
+
+def typical_causes(task: TaskView) -> str:
+    """Return the typical causes of a failure under the fault that broke the service, or an empty string."""
+    steps = (step for step in task.steps if task.broke_in and step.index == task.broke_in.step)
+    symptoms = (FAULTS[fault.type].symptom for step in steps for fault in step.faults if fault.type in FAULTS)
+    return next((_CAUSES_BY_SYMPTOM[symptom] for symptom in symptoms if symptom in _CAUSES_BY_SYMPTOM), "")

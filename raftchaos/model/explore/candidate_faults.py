@@ -1,0 +1,137 @@
+"""The faults that inject a candidate of a search for weak spots, one for each protocol.
+
+A candidate names one fault type, but its proxy may carry both HTTP/1.1 and gRPC. A fault that does nothing in one of
+the protocols would make the service look resilient there, so it is translated into its closest equivalent.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from msgspec import convert
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.explore.findings import Candidate
+from raftchaos.model.faults.proxy import proxy_fault_type
+from raftchaos.model.faults.proxy.blackhole import BlackholeParameters
+from raftchaos.model.faults.proxy.grpc import (
+    DEFAULT_DELAY_MS,
+    HTTP_STATUSES,
+    GrpcParameters,
+    StatusName,
+    grpc_status_number,
+)
+from raftchaos.model.faults.proxy.http_abort import HttpAbortParameters
+from raftchaos.model.faults.proxy.http_error import HttpErrorParameters
+from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
+from raftchaos.model.faults.proxy.latency import LatencyParameters
+from raftchaos.model.faults.proxy.reset_peer import ResetPeerParameters
+from raftchaos.model.faults.proxy_base import HttpMatch, ProxyParameters
+
+_GRPC_STATUSES: Final[dict[int, StatusName]] = {
+    400: "INVALID_ARGUMENT",
+    401: "UNAUTHENTICATED",
+    403: "PERMISSION_DENIED",
+    404: "NOT_FOUND",
+    408: "DEADLINE_EXCEEDED",
+    409: "ABORTED",
+    429: "RESOURCE_EXHAUSTED",
+    499: "CANCELLED",
+    500: "INTERNAL",
+    501: "UNIMPLEMENTED",
+    502: "UNAVAILABLE",
+    503: "UNAVAILABLE",
+    504: "DEADLINE_EXCEEDED",
+}
+_FIRST_ERROR_STATUS: Final = 400
+_MEDIAN_PERCENT: Final = 50
+_STALL_MS: Final = 1000 * limits.MAX_TRIAL_HANG_SECONDS
+
+
+class CandidateFault(NamedTuple):
+    """A fault type of the proxy with its typed parameters."""
+
+    type: str
+    parameters: ProxyParameters
+
+
+def decode_candidate(candidate: Candidate) -> CandidateFault:
+    """Return the fault that a candidate names. Raises ValueError if its parameters do not fit its type."""
+    return CandidateFault(candidate.type, convert(candidate.parameters, proxy_fault_type(candidate.type).parameters))
+
+
+def over_http(fault: CandidateFault, *, in_turns: bool) -> CandidateFault:
+    """Return the equivalent fault for HTTP/1.1.
+
+    Args:
+        fault: The fault that the candidate names.
+        in_turns: Whether all requests get the fault for a while, rather than single requests that draw it.
+    """
+    match fault.parameters:
+        case ResetPeerParameters() as reset if not in_turns:  # a timer would hit another request, or none
+            return CandidateFault(fault.type, replace(reset, since="firstByte"))
+        case GrpcParameters(action="status") as grpc:
+            status_code = HTTP_STATUSES[grpc_status_number(grpc.status or "UNAVAILABLE")]
+            error = HttpErrorParameters(status_code=status_code, delay_ms=grpc.delay_ms or 0.0)
+            return CandidateFault("http_error", error)
+        case GrpcParameters(action="abort"):
+            return CandidateFault("http_abort", HttpAbortParameters())
+        case GrpcParameters(action="delay") as grpc:
+            latency = LatencyParameters(
+                latency_ms=DEFAULT_DELAY_MS if grpc.delay_ms is None else grpc.delay_ms,
+                jitter_ms=grpc.jitter_ms,
+                direction=grpc.direction,
+                match=HttpMatch(path=["*"]),
+            )
+            return CandidateFault("latency", latency)
+    return fault
+
+
+def over_grpc(fault: CandidateFault) -> CandidateFault | None:
+    """Return the equivalent fault for a gRPC call, or None if a gRPC client would not notice the fault."""
+    parameters = _grpc_parameters(fault.parameters)
+    return None if parameters is None else CandidateFault("grpc", parameters)
+
+
+def _grpc_parameters(parameters: ProxyParameters) -> GrpcParameters | None:
+    match parameters:
+        case GrpcParameters():
+            return parameters
+        case HttpErrorParameters() if parameters.possible_status_codes()[0] >= _FIRST_ERROR_STATUS:
+            return _grpc_error(parameters.possible_status_codes()[0], parameters.delay_ms)
+        case HttpModifyParameters(status_code=int(status_code)) if status_code >= _FIRST_ERROR_STATUS:
+            return _grpc_error(status_code, 0.0)
+        case HttpModifyParameters() if _changes_body(parameters):
+            return GrpcParameters(action="abort", direction=parameters.direction)
+        case ResetPeerParameters():
+            return GrpcParameters(status="UNAVAILABLE")
+        case LatencyParameters():
+            return GrpcParameters(
+                action="delay",
+                direction=parameters.direction,
+                delay_ms=_median_latency_ms(parameters),
+                jitter_ms=parameters.jitter_ms,
+            )
+        case BlackholeParameters():
+            return GrpcParameters(action="delay", direction=parameters.direction, delay_ms=_STALL_MS)
+        case HttpAbortParameters(ending="stall"):
+            return GrpcParameters(action="delay", delay_ms=_STALL_MS)
+        case HttpAbortParameters():
+            return GrpcParameters(action="abort")
+    return None
+
+
+def _grpc_error(http_status: int, delay_ms: float) -> GrpcParameters:
+    return GrpcParameters(status=_GRPC_STATUSES.get(http_status, "UNKNOWN"), delay_ms=delay_ms)
+
+
+def _changes_body(parameters: HttpModifyParameters) -> bool:
+    return any(value is not None for value in (parameters.body, parameters.keep_bytes, parameters.corrupt_rate))
+
+
+def _median_latency_ms(parameters: LatencyParameters) -> float:
+    if not parameters.quantiles:
+        return parameters.latency_ms
+    upper_half = (quantile for quantile in parameters.quantiles if quantile.percent >= _MEDIAN_PERCENT)
+    return next(upper_half, parameters.quantiles[-1]).latency_ms

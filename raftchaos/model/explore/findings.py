@@ -1,0 +1,299 @@
+"""The replicated state of an exploration: what it may try, and what it has found.
+
+A *candidate* is one kind of fault at one proxy. A *fault set* is a sorted tuple of indexes into
+`Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the service.
+`raftchaos/core/explore/DESIGN.md` explains the algorithm.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from itertools import combinations
+from typing import Annotated, Any, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.records.record import Count, Finite, Record, Text
+
+ALPHA: Final = 0.05
+"""The maximum probability that an exploration reports any false weak spot.
+
+The same bound applies separately to wrongly reporting any fault set as tolerated.
+"""
+MAX_TOLERATED_FAILURE_SHARE: Final = 0.1
+"""The service tolerates a fault set if less than this share of the affected requests fail."""
+PROBE_HEADER: Final = "Raftchaos-Probe"
+"""The header that marks the requests of probes, so that they never take part in an exploration."""
+NO_HEADER: Final = "none"
+"""The value of `explore.identity` for services that propagate no header."""
+HEADER_MISSING_MESSAGES: Final = (
+    "the header `{header}` arrives at no proxy",
+    "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
+    "into its own requests",
+)
+"""The message and the advice for the case `Findings.header_reaches_no_proxy`."""
+
+FaultIndex = Annotated[int, Meta(ge=0, lt=limits.MAX_EXPLORE_FAULTS)]
+"""An index into `Exploration.candidates`."""
+FaultSet = Annotated[tuple[FaultIndex, ...], Meta(max_length=limits.MAX_TRIAL_FAULTS)]
+"""A set of candidates, with at most one for each proxy."""
+_Share = Annotated[float, Meta(ge=0, le=1)]
+
+
+class Candidate(Record, frozen=True, omit_defaults=True):
+    """A kind of fault at a particular proxy."""
+
+    proxy: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)]
+    name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
+    """The document's name for the kind of fault, such as `down` or `slow`."""
+    type: str
+    parameters: Mapping[str, Any]
+    """The complete parameters under their document keys, without proxy, matcher, sample, probability or pulse."""
+    everybody: bool = False
+    """Whether this is a global fault: the proxy cannot tell requests apart, so the fault affects all while active."""
+
+    def __str__(self) -> str:
+        return f"{self.proxy} {self.name}"
+
+
+class Exploration(Record, frozen=True, omit_defaults=True):
+    """The resolved configuration of an exploration: the faults that it may try, its objectives and its limits."""
+
+    entry: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)]
+    """The proxy in front of the service, which selects the participants and observes their outcomes."""
+    candidates: Annotated[tuple[Candidate, ...], Meta(min_length=1, max_length=limits.MAX_EXPLORE_FAULTS)]
+    at_once: Annotated[int, Meta(ge=1, le=limits.MAX_WEAK_SPOT_FAULTS)] = 2
+    """The maximum number of faults in a weak spot."""
+    header: str = "baggage"
+    """The lowercase name of the header that the services propagate."""
+    known: tuple[FaultSet, ...] = ()
+    """The accepted weak spots, which are never tried and do not fail the task."""
+    error_share: _Share = 0.01
+    """The share of failures, beyond that of each of its subsets, that a fault set may cause without being a weak spot.
+    """
+    late_ms: Annotated[float, Meta(gt=0, le=3_600_000)] | None = None
+    """The latency above which a request counts as failed, or None if there is no latency objective."""
+    error_texts: tuple[Text, ...] = ()
+    """Strings that mark a response as failed, regardless of its status, if they occur at its beginning."""
+    customers_share: _Share = 0.05
+    """The share of the requests at the entry that may take part."""
+    failures_at_most: Count = 2_000
+    """The total number of requests that may fail under faults."""
+    look_only: bool = False
+    """Whether the exploration only observes the traffic, and injects no faults."""
+
+    @property
+    def is_sequential(self) -> bool:
+        """Whether each fault set is a step that affects all requests, because no header distinguishes them."""
+        return self.header == NO_HEADER
+
+    @property
+    def mutually_exclusive_proxies(self) -> list[str]:
+        """The proxies with global faults, if pairs are skipped because only one global fault is active at a time."""
+        proxies = list(dict.fromkeys(candidate.proxy for candidate in self.candidates if candidate.everybody))
+        return proxies if len(proxies) > 1 and self.at_once > 1 else []
+
+
+class ArmResult(Record, frozen=True):
+    """The results of one arm of a paired test, that is, of the requests that had the same fault set."""
+
+    faults: FaultSet
+    requests: Count
+    failed: Count
+    """The number of failed requests, including the late ones."""
+    late: Count
+    median_ms: Finite
+
+
+class WeakSpot(Record, frozen=True, omit_defaults=True):
+    """A fault set that breaks the service, while no set with one fault less does."""
+
+    faults: FaultSet
+    endpoints: tuple[Text, ...]
+    """The endpoint on which the paired test ran, followed by others that were seen to fail under the set."""
+    arms: tuple[ArmResult, ...]
+    """The results for the whole set, followed by those for each subset with one fault less."""
+    after_seconds: Finite
+    """The time of the discovery, measured from the start of the exploration."""
+
+
+class FaultSetState(StrEnum):
+    """The state of knowledge about a fault set. `MAX_TOLERATED_FAILURE_SHARE` means that the service tolerates it."""
+
+    OPEN = "open"
+    SUSPECTED = "suspected"
+    BROKEN = "broken"
+    HELD = "held"
+    UNDECIDED = "undecided"
+    NEVER_TOGETHER = "neverTogether"
+    """No request was seen to use all of the set's proxies."""
+
+
+class UndecidedReason(StrEnum):
+    """The reason why a fault set is undecided."""
+
+    NONE = ""
+    RARE = "rare"
+    """Too few requests were affected by the set."""
+    FAILS_SOMETIMES = "failsSometimes"
+    ERROR_TEXT = "errorText"
+    """The responses have a status below 500, but look like errors compared with those without faults."""
+    NO_EFFECT = "noEffect"
+    """One of the faults left most requests unchanged."""
+
+
+class FaultSetResult(Record, frozen=True, array_like=True):
+    """The result for a single fault or a pair of faults, over all endpoints."""
+
+    faults: FaultSet
+    state: FaultSetState
+    touched: Count
+    """The number of requests that were assigned the set and reached all of its proxies."""
+    failed: Count
+    doubt: UndecidedReason = UndecidedReason.NONE
+    """The reason why the set is undecided, if it is."""
+
+
+class HeaderPropagation(StrEnum):
+    """The fate of the header with the trial token on the way from the entry to a proxy."""
+
+    ARRIVES = "arrives"
+    SOMETIMES = "sometimes"
+    DROPPED = "dropped"
+    REWRITTEN = "rewritten"
+    NOT_HTTP = "notHttp"
+    UNUSED = "unused"
+    """The proxy has seen no traffic."""
+
+
+class ProxyReach(Record, frozen=True):
+    """The traffic that one proxy has seen, and whether trial tokens reach it."""
+
+    proxy: Text
+    passing: HeaderPropagation
+    requests: Count
+    marked: Count
+    """The number of requests that carried a trial token."""
+    calls: Count = 0
+    """The number of requests that were gRPC calls."""
+
+
+_PILE_UP_FACTOR: Final = 3
+_PILE_UP_WAIT_MS: Final = 300
+
+
+class LoadAmplification(Record, frozen=True):
+    """The additional load that a fault causes, in retries or in concurrent requests."""
+
+    fault: FaultIndex
+    calls_without: Finite
+    """The number of requests at the fault's proxy per customer request that reaches it, without the fault."""
+    calls_with: Finite
+    """The same ratio with the fault."""
+    open_factor: Finite
+    """The factor by which concurrent requests at the entry would grow if all requests had the fault."""
+    wait_ms: Finite = 0.0
+    """The mean additional latency of a request, at the endpoint where it is highest."""
+
+    @property
+    def piles_up(self) -> bool:
+        """Whether pools may fill up. The wait is checked too, because a busy host lowers only the factor."""
+        return self.open_factor >= _PILE_UP_FACTOR or self.wait_ms >= _PILE_UP_WAIT_MS
+
+
+class ExplorationEndReason(StrEnum):
+    """The reason why an exploration has nothing more to do."""
+
+    NONE = ""
+    SETTLED = "settled"
+    BUDGET = "budget"
+    """The budget `failures_at_most` is used up."""
+    FULL = "full"
+    """The findings cannot hold any more weak spots."""
+    NOTHING_REACHED = "nothingReached"
+    """No request with a trial token reaches a proxy."""
+    LOOKED = "looked"
+    """An exploration with `look_only` has finished observing."""
+
+
+class Findings(Record, frozen=True, omit_defaults=True):
+    """The results of an exploration so far. They are shown to users, and a new leader resumes from them."""
+
+    seconds: Finite = 0.0
+    requests: Count = 0
+    """The number of requests at the entry."""
+    participants: Count = 0
+    failed: Count = 0
+    """The number of participants that were affected by a fault and failed."""
+    weak_spots: tuple[WeakSpot, ...] = ()
+    """The weak spots in the order of their discovery."""
+    cells: tuple[FaultSetResult, ...] = ()
+    """The results for single faults and pairs. `fault_sets_to_settle` adds the sets that are still open."""
+    reach: tuple[ProxyReach, ...] = ()
+    strains: tuple[LoadAmplification, ...] = ()
+    """The load amplification of those faults that cause any."""
+    unsearched: tuple[Text, ...] = ()
+    """The busiest endpoints that got no faults, because too few of their requests took part or too many failed anyway.
+    """
+    unsearched_share: _Share = 0.0
+    """The share of all requests that went to endpoints with too few participants."""
+    turn: FaultIndex | None = None
+    """The global fault that is currently active."""
+    remaining_seconds: Finite | None = None
+    """The estimated time until every fault set is settled, or None if it is unknown."""
+    ending: ExplorationEndReason = ExplorationEndReason.NONE
+    memory: bytes = b""
+    """The internal state of the search algorithm, which is never shown to users."""
+
+    @property
+    def header_reaches_no_proxy(self) -> bool:
+        """Whether proxies see HTTP requests, but none with the header. The requests may be bypassing the entry."""
+        return {reach.passing for reach in self.reach} - {HeaderPropagation.UNUSED, HeaderPropagation.NOT_HTTP} == {
+            HeaderPropagation.DROPPED
+        }
+
+
+def fault_sets_to_settle(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
+    """Return a result for each single fault and pair that must be settled, with the state `OPEN` if none exists yet.
+
+    The list omits accepted weak spots, pairs that contain a weak spot, and pairs that are never tried: two faults at
+    the same proxy, or two global faults.
+    """
+    candidates = exploration.candidates
+    accepted = set(exploration.known)
+    results = {spot.faults: FaultSetResult(spot.faults, FaultSetState.BROKEN, 0, 0) for spot in findings.weak_spots}
+    pairable = [index for index in range(len(candidates)) if (index,) not in accepted and (index,) not in results]
+    results |= {result.faults: result for result in findings.cells}
+    fault_sets: list[FaultSet] = [(index,) for index in range(len(candidates))]
+    if exploration.at_once > 1:
+        for pair in combinations(pairable, 2):
+            first = candidates[pair[0]]
+            second = candidates[pair[1]]
+            if first.proxy != second.proxy and not (first.everybody and second.everybody):
+                fault_sets.append(pair)
+    return [
+        results.get(faults) or FaultSetResult(faults, FaultSetState.OPEN, 0, 0)
+        for faults in fault_sets
+        if faults not in accepted
+    ]
+
+
+class ExplorationRecord(Record, frozen=True, omit_defaults=True):
+    """The progress of a task's exploration."""
+
+    findings: Findings = Findings()
+    over: str = ""
+    """The reason why the exploration has ended (see `raftchaos.core.fsm.run_reasons`), or "" while it continues."""
+    absent: tuple[str, ...] = ()
+    """The exploration's proxies that were not taking part on any node when it ended."""
+    last_turn: FaultIndex | None = None
+    """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
+    turn_ended_ms: Count = 0
+    """The time at which that fault ended, or 0 if it did not end before the exploration did."""
+    counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
+    """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
+    again: Count | None = None
+    """The index of the step that is being repeated, because a lost node or lease invalidated its first attempt."""

@@ -1,0 +1,78 @@
+"""The steps of a sequential exploration (`identity: none`), and a warning about its cost.
+
+If the services propagate no header, faults cannot be limited to single requests. Each fault set then becomes an
+ordinary step that affects all requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.model.explore.findings import Exploration, FaultSet
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, StepStage
+
+DEFAULT_FAULT_SET_SECONDS: Final = 20.0
+"""The default time for which each fault set is active."""
+_PAUSE_FRACTION: Final = 0.25
+"""The pause before a set, relative to its duration. Requests that one set delayed must not count against the next."""
+
+
+def enumerate_fault_sets(exploration: Exploration) -> Iterator[FaultSet]:
+    """Yield the fault sets to try, smallest first. Each has at most one fault per proxy and no accepted weak spot."""
+    candidates = exploration.candidates
+    accepted = set(exploration.known)
+    eligible: set[FaultSet] = {()}
+    for size in range(1, exploration.at_once + 1):
+        indexes = (
+            range(len(candidates)) if size == 1 else sorted({index for fault_set in eligible for index in fault_set})
+        )
+        for faults in combinations(indexes, size):
+            has_distinct_proxies = len({candidates[index].proxy for index in faults}) == size
+            if has_distinct_proxies and faults not in accepted and eligible.issuperset(combinations(faults, size - 1)):
+                eligible.add(faults)
+                yield faults
+
+
+def step_for_fault_set(
+    exploration: Exploration, faults: FaultSet, seconds: float, disarm: tuple[str, ...]
+) -> ResolvedStep:
+    """Return the step that tries a fault set. It is a search stage, so a breach ends the step but not the task."""
+    chosen = [exploration.candidates[index] for index in faults]
+    name = " + ".join(map(str, chosen))
+    suffix = f" {'+'.join(map(str, faults))}"  # This keeps truncated names unique.
+    return ResolvedStep(
+        name if len(name) <= limits.MAX_NAME_LENGTH else name[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix,
+        ", ".join(candidate.type for candidate in chosen),
+        tuple(
+            ResolvedFault(candidate.type, {**candidate.parameters, "proxy": [candidate.proxy]}) for candidate in chosen
+        ),
+        seconds,
+        delay_before_seconds=_PAUSE_FRACTION * seconds,
+        continue_on_failure=True,
+        disarm=disarm,
+        stage=StepStage("search", "faults", len(faults), faults),
+    )
+
+
+def describe_exploration_cost(experiment: ResolvedOrchestration) -> str:
+    """Return a warning about the duration and impact of a sequential exploration, or "" for any other experiment."""
+    if experiment.explore is None or not experiment.is_sequential_exploration:
+        return ""
+    seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
+    deadline_note = ""
+    if seconds > experiment.deadline_seconds:
+        deadline_note = f", but its deadline ends it after {_format_duration(experiment.deadline_seconds)}"
+    sets = "sets" if len(experiment.steps) > 1 else "set"
+    return (
+        f"{experiment.name} hits all customers: up to {len(experiment.steps)} {sets} of faults, one after another, "
+        f"for {experiment.steps[0].duration_seconds:g} s each. That takes about {_format_duration(seconds)} if nothing "
+        f"breaks{deadline_note}. Each weak spot is an outage until the steady state notices it; the search ends when "
+        f"{experiment.explore.failures_at_most} requests have failed."
+    )
+
+
+def _format_duration(seconds: float) -> str:
+    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"

@@ -1,0 +1,110 @@
+"""The `explore` section of an experiment, which describes an automatic search for weak spots."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel, Validator
+from raftchaos.model.schema.values import HttpToken, Name, ProxyName
+from raftchaos.model.schema.violations import InvalidValue, Violation
+from raftchaos.model.spec.steps import ScenarioFault
+
+_MAX_FAULT_KINDS: Final = 16
+_MAX_KNOWN_WEAK_SPOTS: Final = 200
+_MAX_ERROR_TEXTS: Final = 16
+_RESERVED_HEADERS: Final = (
+    "authorization",
+    "connection",
+    "content-length",
+    "cookie",
+    "host",
+    "transfer-encoding",
+    "upgrade",
+)
+
+_Proxies = Annotated[list[ProxyName], Meta(max_length=limits.MAX_EXPLORE_PROXIES), UNIQUE_ITEMS]
+_WeakSpot = Annotated[
+    list[Annotated[str, Meta(max_length=256)]],
+    Meta(min_length=1, max_length=limits.MAX_WEAK_SPOT_FAULTS),
+    ErrorMessage("a list of 1 to 3 faults for each weak spot: [[a.down, b.down]] is one, [[a.down], [b.down]] are two"),
+]
+
+
+def _validate_identity_header(header: str) -> Violation | None:
+    """Check that a trial token can be appended to this header."""
+    if header.lower() == "traceparent":
+        return InvalidValue(
+            "tracestate, which W3C Trace Context passes on with it: traceparent cannot hold another member"
+        )
+    if header.lower() in _RESERVED_HEADERS:
+        return InvalidValue("a header that may get one more member, such as baggage")
+    return None
+
+
+class ExploreFault(ScenarioFault):
+    """A kind of fault that an exploration tries at its proxies."""
+
+    name: Annotated[Name, "What findings call it, such as `down`; unique in the search."]
+    proxies: Annotated[_Proxies, "The proxies of the search at which it is tried; if omitted, all of them."] = []
+
+
+DEFAULT_FAULTS: Final = (
+    ExploreFault(name="down", type="http_error", parameters={"statusCode": 503}),
+    ExploreFault(name="slow", type="latency", parameters={"latencyMs": 3000}),
+)
+
+
+class Explore(SpecModel):
+    """A search for the smallest sets of faults that break a service. Each participating request gets its own faults."""
+
+    entry: Annotated[
+        ProxyName,
+        "The proxy in front of the service. It selects the requests that take part, and sees whether they were served.",
+    ]
+    proxies: Annotated[
+        _Proxies, Meta(min_length=1), "The proxies in front of what the service depends on; these get the faults."
+    ]
+    faults: Annotated[
+        list[ExploreFault],
+        Meta(min_length=1, max_length=_MAX_FAULT_KINDS),
+        "What is tried at each proxy, each {name, type, parameters}; if omitted, `down` (http_error with status "
+        "503) and `slow` (latency of 3000 ms).",
+    ] = []
+    at_once: Annotated[
+        int, Meta(ge=1, le=limits.MAX_WEAK_SPOT_FAULTS), "How many faults a weak spot may need, 1 to 3; default 2."
+    ] = 2
+    identity: Annotated[
+        HttpToken,
+        Validator(_validate_identity_header),
+        "The header that services copy into their own requests; default baggage. `none`: they pass nothing on, and all "
+        "requests get one set of faults after another.",
+    ] = "baggage"
+    duration_seconds: Annotated[
+        Annotated[float, Meta(ge=1, le=3600)] | None,
+        "With `identity: none`: how long each set is active, unless the steady state breaks earlier; in seconds, "
+        "1 to 3600; if omitted, 20. A quarter of that passes before each.",
+    ] = None
+    everybody: Annotated[
+        _Proxies,
+        "Those of `proxies` whose requests carry no such header, such as Redis or SQL. Their faults affect all "
+        "requests, one set at a time, and reset_peer replaces http_error there.",
+    ] = []
+    known: Annotated[
+        list[_WeakSpot],
+        Meta(max_length=_MAX_KNOWN_WEAK_SPOTS),
+        "Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried, and do not "
+        "fail the task.",
+    ] = []
+    error_texts: Annotated[
+        list[Annotated[str, Meta(min_length=1, max_length=limits.MAX_MATCH_LENGTH)]],
+        Meta(max_length=_MAX_ERROR_TEXTS),
+        "A response of the entry has failed if its beginning, or the address of a redirect, has one of these texts.",
+    ] = []
+    look_only: Annotated[
+        bool,
+        "Whether it only checks, without injecting faults, which proxies the header reaches and which of them one "
+        "request uses together; default false. Probes, assertions and hooks are left out then.",
+    ] = False

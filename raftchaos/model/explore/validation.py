@@ -1,0 +1,368 @@
+"""Validation of `spec.explore`, and its translation into steps and a steady state.
+
+An exploration normally becomes a single step with the fault `explore`. Its participants are expected to fail, so the
+steady state is adjusted to watch only the other requests meanwhile. With `identity: none`, each fault set becomes a
+step of its own instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.explore.findings import NO_HEADER, Candidate, Exploration, FaultSet
+from raftchaos.model.explore.sequential import DEFAULT_FAULT_SET_SECONDS, enumerate_fault_sets, step_for_fault_set
+from raftchaos.model.explore.spec import DEFAULT_FAULTS, Explore, ExploreFault
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import EXPLORE
+from raftchaos.model.faults.proxy.explore import validate_candidate
+from raftchaos.model.probes import health, traffic
+from raftchaos.model.schema.errors import Path, format_value
+from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.schema.violations import DuplicateName, FieldConflict, SizeLimitExceeded, UnknownReference
+from raftchaos.model.spec.documents import OrchestrationSpec
+from raftchaos.model.spec.safety import DEFAULT_CUSTOMERS_PERCENT, DEFAULT_MAX_FAILED_REQUESTS
+from raftchaos.model.state.resolved import ProbePhase, ResolvedFault, ResolvedOrchestration, ResolvedProbe, ResolvedStep
+from raftchaos.model.validation.faults import ValidationContext, resolve_fault_list
+from raftchaos.model.validation.probes import min_stage_seconds
+from raftchaos.records.record import pack, to_plain
+
+EXPLORE_STEP_NAME: Final = "search"
+_NON_PARTICIPANTS_PROBE_NAME: Final = "other customers"
+_DEFAULT_ERROR_SHARE: Final = 0.01
+_MAX_LOOK_ONLY_SECONDS: Final = 90.0  # This applies however few requests have been seen.
+_MIN_DEADLINE_SECONDS: Final = 20.0  # Half of this time is needed to learn the endpoints.
+_MAX_EXPLORATION_BYTES: Final = limits.MAX_CONTROL_FRAME_BYTES * 3 // 4
+"""The limit for all copies of an exploration: each proxy gets one, and a node's copies share one control frame."""
+
+
+def resolve_exploration(
+    context: ValidationContext, spec: OrchestrationSpec, experiment: ResolvedOrchestration
+) -> ResolvedOrchestration | None:
+    """Add the spec's exploration to an experiment that has no steps yet. Return None if it is invalid.
+
+    `context.path` is the path of the spec.
+    """
+    explore = spec.explore
+    problem_count = len(context.problems.recorded)
+    assert explore is not None, "only a search has no steps"
+    for path, actual, expected in _find_conflicts(spec):
+        context.report((*context.path, *path), actual, FieldConflict(expected))
+    explore_context = ValidationContext(context.origin, (*context.path, "explore"), context.problems)
+    _check_proxies(explore_context, explore)
+    candidates = _resolve_candidates(explore_context, explore)
+    if len(context.problems.recorded) > problem_count:
+        return None
+    objectives = _entry_objectives(experiment.steady_state, explore.entry)
+    percent = spec.safety.customers_percent or (100.0 if spec.load else DEFAULT_CUSTOMERS_PERCENT)
+    exploration = Exploration(
+        entry=explore.entry,
+        candidates=candidates,
+        at_once=explore.at_once,
+        header=explore.identity.lower(),
+        known=_resolve_known_weak_spots(explore_context, explore, candidates),
+        error_share=objectives["errorShareBelow"],
+        late_ms=objectives.get("latency", {}).get("belowMs"),
+        error_texts=tuple(explore.error_texts),
+        customers_share=percent / 100,
+        failures_at_most=spec.safety.failed_requests_at_most or DEFAULT_MAX_FAILED_REQUESTS,
+        look_only=explore.look_only,
+    )
+    if exploration.is_sequential and len(candidates) <= limits.MAX_EXPLORE_FAULTS:
+        return (
+            _resolve_sequential(explore_context, spec, experiment, exploration, objectives)
+            if len(context.problems.recorded) == problem_count
+            else None
+        )
+    if (
+        len(candidates) > limits.MAX_EXPLORE_FAULTS
+        or len(pack(exploration)) * (len(explore.proxies) + 1) > _MAX_EXPLORATION_BYTES
+    ):
+        actual = f"{len(candidates)} faults at {len(explore.proxies)} proxies, which is too large a search"
+        context.report(
+            explore_context.path, actual, SizeLimitExceeded("fewer proxies or faults, or shorter parameters")
+        )
+    if len(context.problems.recorded) > problem_count:
+        return None
+    seconds = (
+        min(experiment.deadline_seconds, _MAX_LOOK_ONLY_SECONDS) if explore.look_only else experiment.deadline_seconds
+    )
+    step = ResolvedStep(
+        EXPLORE_STEP_NAME,
+        EXPLORE,
+        (ResolvedFault(EXPLORE, {"exploration": to_plain(exploration)}),),
+        seconds,
+        retries=limits.MAX_STEP_RETRIES,
+        disarm=tuple(spec.safety.disarm),
+    )
+    experiment = replace(experiment, explore=exploration, steps=(step,), deadline_seconds=seconds)
+    if explore.look_only:
+        return replace(experiment, steady_state=(), assertions=(), hooks=())
+    return replace(experiment, steady_state=_exclude_participants(experiment.steady_state, exploration, objectives))
+
+
+def _resolve_sequential(
+    context: ValidationContext,
+    spec: OrchestrationSpec,
+    experiment: ResolvedOrchestration,
+    exploration: Exploration,
+    objectives: Mapping[str, Any],
+) -> ResolvedOrchestration | None:
+    """Add a step for each fault set, and make sure that a probe watches the entry's traffic during all of them."""
+    assert spec.explore is not None
+    fault_sets = list(islice(enumerate_fault_sets(exploration), limits.MAX_STEPS + 1))
+    if not 0 < len(fault_sets) <= limits.MAX_STEPS:
+        actual = f"more than {limits.MAX_STEPS} sets of faults to try one after another"
+        expected = "fewer proxies or faults, a lower atOnce, or a header that services pass on as identity"
+        if fault_sets:
+            context.report(context.path, actual, SizeLimitExceeded(expected))
+        else:
+            context.report(context.path, "only known faults", FieldConflict("at least one fault to try"))
+        return None
+    probes = experiment.steady_state
+    entry_probes = (
+        probe
+        for probe in probes
+        if probe.type == traffic.PROBE.type and probe.parameters.get("proxy") == exploration.entry
+    )
+    if all(ProbePhase.CHAOS not in probe.during for probe in entry_probes):
+        probes = (*probes, _entry_traffic_probe("customers", probes, exploration, objectives))
+    needed_seconds = max(min_stage_seconds(probe) for probe in probes if ProbePhase.CHAOS in probe.during)
+    seconds = spec.explore.duration_seconds or max(DEFAULT_FAULT_SET_SECONDS, needed_seconds)
+    if seconds < needed_seconds:
+        actual = f"{seconds:g}: too short to show what the service survives"
+        context.report(
+            (*context.path, "durationSeconds"),
+            actual,
+            FieldConflict(f"at least {needed_seconds:g}, or probes with fewer hiccupSeconds"),
+        )
+        return None
+    # Every fault affects all requests here, so global faults need no special treatment.
+    candidates = tuple(replace(candidate, everybody=False) for candidate in exploration.candidates)
+    exploration = replace(exploration, candidates=candidates, customers_share=1.0)
+    steps = tuple(step_for_fault_set(exploration, faults, seconds, tuple(spec.safety.disarm)) for faults in fault_sets)
+    return replace(experiment, explore=exploration, steps=steps, steady_state=probes)
+
+
+def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
+    """Yield (path, actual, expected) for each setting that is incompatible with an exploration."""
+    nodes = spec.target_nodes
+    safety = spec.safety
+    rules: tuple[tuple[object, Path, str, str], ...] = (
+        (spec.target_pods, ("targetPods",), "pods", "nodes, whose proxies are in front of the pods"),
+        (spec.target_services, ("targetServices",), "services", "nodes, whose proxies are in front of the services"),
+        (spec.rollout, ("rollout",), "a rollout", "one or the other; safety.customersPercent limits a search"),
+        (spec.max_iterations > 1, ("maxIterations",), f"{spec.max_iterations}", "1; `schedule` repeats a search"),
+        (
+            spec.coordination_mode != "parallel",
+            ("coordinationMode",),
+            spec.coordination_mode,
+            "parallel: a request meets the proxies of all nodes",
+        ),
+        (spec.steps_in_parallel, ("stepsInParallel",), "true", "false: a search has no steps"),
+        (spec.retarget != "never", ("retarget",), spec.retarget, "never: a search is done to proxies"),
+        (
+            nodes.count or nodes.percent,
+            ("targetNodes",),
+            "a part of the nodes",
+            "names or selector; of these all take part that have one of the proxies",
+        ),
+        (
+            safety.abort_on_health_below,
+            ("safety", "abortOnHealthBelow"),
+            "the health of nodes",
+            "a probe of the entry's traffic: health also counts the requests that take part",
+        ),
+        (
+            safety.deadline_seconds > limits.MAX_STEP_DURATION,
+            ("safety", "deadlineSeconds"),
+            f"{safety.deadline_seconds:g}",
+            f"at most {limits.MAX_STEP_DURATION:g}, a day",
+        ),
+    )
+    yield from (
+        (path, f"{actual}, and a search", expected) for is_violated, path, actual, expected in rules if is_violated
+    )
+    assert spec.explore is not None
+    explore = spec.explore
+    if explore.identity.lower() == NO_HEADER:
+        header_rules: tuple[tuple[object, Path, str], ...] = (
+            ((safety.customers_percent or 100) < 100, ("safety", "customersPercent"), "100: all get the same faults"),
+            (explore.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
+            (explore.look_only, ("explore", "lookOnly"), "a header to look for"),
+        )
+        yield from (
+            (path, "this field, and identity: none", expected)
+            for is_violated, path, expected in header_rules
+            if is_violated
+        )
+        return
+    if safety.deadline_seconds < _MIN_DEADLINE_SECONDS:
+        actual = f"{safety.deadline_seconds:g}: too short for any search"
+        yield ("safety", "deadlineSeconds"), actual, f"at least {_MIN_DEADLINE_SECONDS:g}; most need some minutes"
+    if explore.duration_seconds is not None:
+        yield ("explore", "durationSeconds"), "a duration, and a header", "identity: none, or safety.deadlineSeconds"
+    for index, probe in enumerate(spec.steady_state):
+        if probe.during == ["chaos"] and _sees_participants(probe.type, probe.parameters, probe.expect, spec.explore):
+            actual = "chaos alone, and a probe that also counts the requests that take part"
+            yield ("steadyState", index, "during"), actual, "before or after, or errors and latency at the entry"
+
+
+def _check_proxies(context: ValidationContext, explore: Explore) -> None:
+    if explore.entry in explore.proxies:
+        path = (*context.path, "proxies", explore.proxies.index(explore.entry))
+        context.report(
+            path,
+            f"{explore.entry}, which is the entry",
+            FieldConflict("only the proxies of what the service depends on"),
+        )
+    proxy_lists: list[tuple[Path, list[str]]] = [(("everybody",), explore.everybody)]
+    proxy_lists += [(("faults", index, "proxies"), fault.proxies) for index, fault in enumerate(explore.faults)]
+    for path, names in proxy_lists:
+        for index, name in enumerate(names):
+            if name not in explore.proxies:
+                violation = UnknownReference(tuple(explore.proxies), "a name in explore.proxies")
+                context.report((*context.path, *path, index), format_value(name), violation, word=name)
+
+
+def _resolve_candidates(context: ValidationContext, explore: Explore) -> tuple[Candidate, ...]:
+    """Return a candidate for each kind of fault at each proxy, ordered by proxy."""
+    kinds = explore.faults or DEFAULT_FAULTS
+    path = (*context.path, "faults")
+    raw_faults = [{"type": kind.type, "parameters": kind.parameters} for kind in kinds]
+    faults = resolve_fault_list(ValidationContext(context.origin, path, context.problems), raw_faults)
+    if faults is None:
+        return ()
+    for index, (kind, fault) in enumerate(zip(kinds, faults, strict=True)):
+        if kind.name in [other.name for other in kinds[:index]]:
+            context.report(
+                (*path, index, "name"), f"{format_value(kind.name)} again", DuplicateName("each name of a fault once")
+            )
+        proxies = set(kind.proxies or explore.proxies)
+        is_global = explore.identity.lower() == NO_HEADER or proxies <= set(explore.everybody)
+        if violation := validate_candidate(fault.type, fault.parameters, is_global=is_global):
+            context.report((*path, index), f"the fault {kind.name} of the type {fault.type}", violation)
+    for index, proxy in enumerate(explore.proxies):
+        if all(kind.proxies and proxy not in kind.proxies for kind in kinds):
+            context.report(
+                (*context.path, "proxies", index),
+                f"{proxy}, which gets no fault",
+                FieldConflict("a fault for each proxy"),
+            )
+    return tuple(
+        _build_candidate(proxy, kind, fault, is_global=proxy in explore.everybody)
+        for proxy in explore.proxies
+        for kind, fault in zip(kinds, faults, strict=True)
+        if proxy in (kind.proxies or explore.proxies)
+    )
+
+
+def _build_candidate(proxy: str, kind: ExploreFault, fault: ResolvedFault, *, is_global: bool) -> Candidate:
+    if is_global and fault.type == "http_error":  # Most proxies with global faults do not carry HTTP.
+        fault = ResolvedFault("reset_peer", {})
+    complete = parse_model_or_raise(FAULTS[fault.type].parameters, fault.parameters).to_document()
+    parameters = {key: value for key, value in complete.items() if key != "probability"}
+    return Candidate(proxy, kind.name, fault.type, parameters, is_global)
+
+
+def _resolve_known_weak_spots(
+    context: ValidationContext, explore: Explore, candidates: Sequence[Candidate]
+) -> tuple[FaultSet, ...]:
+    """Convert the accepted weak spots from `PROXY.FAULT` names to fault sets."""
+    indexes_by_name = {
+        f"{candidate.proxy}.{candidate.name}": fault_index for fault_index, candidate in enumerate(candidates)
+    }
+    fault_sets: dict[FaultSet, None] = {}
+    for index, names in enumerate(explore.known):
+        path = (*context.path, "known", index)
+        for position, name in enumerate(names):
+            if name not in indexes_by_name:
+                context.report(
+                    (*path, position),
+                    format_value(name),
+                    UnknownReference(tuple(indexes_by_name), "PROXY.FAULT"),
+                    word=name,
+                )
+        faults = tuple(sorted(indexes_by_name[name] for name in names if name in indexes_by_name))
+        if len({candidates[fault_index].proxy for fault_index in faults}) < len(faults):
+            context.report(
+                path,
+                " and ".join(names),
+                FieldConflict("at most one fault of each proxy; each weak spot is a list of its own"),
+            )
+        fault_sets[faults] = None
+    return tuple(fault_sets)
+
+
+# The steady state of an exploration
+
+
+def _entry_objectives(probes: Sequence[ResolvedProbe], entry: str) -> dict[str, Any]:
+    """Return the objectives for requests at the entry: `errorShareBelow` and, if a probe sets it, `latency`.
+
+    They come from the traffic probes of the entry, or else of a load, or else of all traffic. Probes of a single
+    endpoint or of a proxy behind the entry are ignored, because they do not describe all customers.
+    """
+    precedence = [("proxy", entry), ("load", None), (None, None)]
+    traffic_probes = [probe for probe in probes if probe.type == traffic.PROBE.type]
+    ordered = [
+        probe
+        for key, value in precedence
+        for probe in traffic_probes
+        if next(iter(probe.parameters), None) == key and value in (None, probe.parameters.get("proxy"))
+    ]
+    objectives: dict[str, Any] = {"errorShareBelow": _DEFAULT_ERROR_SHARE}
+    for probe in reversed(ordered):
+        objectives |= {key: probe.expect[key] for key in ("errorShareBelow", "latency") if key in probe.expect}
+    return objectives
+
+
+def _sees_participants(
+    type_: str, parameters: Mapping[str, Any], expect: Mapping[str, Any], search: Explore | Exploration | None
+) -> bool:
+    """Return whether a probe's result would be distorted by the participants.
+
+    Only the entry excludes participants from its counts, and even there they are missing from the throughput.
+    """
+    if type_ != traffic.PROBE.type:
+        return type_ == health.PROBE.type
+    return search is None or parameters.get("proxy") != search.entry or "requestsPerSecondAbove" in expect
+
+
+def _exclude_participants(
+    probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
+) -> tuple[ResolvedProbe, ...]:
+    """Adjust the probes so that only non-participants are watched during the exploration.
+
+    Participants are expected to fail, so probes that count them apply only before and after. A probe of the entry's
+    traffic is added if there is none. If all requests take part, no traffic probe applies meanwhile.
+    """
+    adjusted = []
+    has_entry_probe = False
+    for probe in probes:
+        sees_participants = _sees_participants(probe.type, probe.parameters, probe.expect, exploration)
+        has_entry_probe |= probe.type == traffic.PROBE.type and not sees_participants
+        adjusted.append(_without_chaos_phase(probe) if sees_participants else probe)
+    if not has_entry_probe:
+        adjusted.append(_entry_traffic_probe(_NON_PARTICIPANTS_PROBE_NAME, probes, exploration, objectives))
+    if exploration.customers_share < 1:
+        return tuple(adjusted)
+    return tuple(_without_chaos_phase(probe) if probe.type == traffic.PROBE.type else probe for probe in adjusted)
+
+
+def _entry_traffic_probe(
+    name: str, probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
+) -> ResolvedProbe:
+    """Return a probe of the entry's traffic. Apostrophes are appended to its name until that is unique."""
+    names = {probe.name for probe in probes}
+    while name in names:
+        name += "'"
+    return ResolvedProbe(name, traffic.PROBE.type, {"proxy": exploration.entry}, dict(objectives))
+
+
+def _without_chaos_phase(probe: ResolvedProbe) -> ResolvedProbe:
+    return replace(probe, during=tuple(phase for phase in probe.during if phase is not ProbePhase.CHAOS))

@@ -1,0 +1,154 @@
+"""The base classes of all fault parameters, and `FaultType`, the catalog entry that describes a fault.
+
+A *continuous* fault stays active until it is reverted, and may pulse. A *one-shot* fault, such as killing a process,
+cannot be reverted, and may repeat.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any, ClassVar, Final, Literal
+
+from msgspec import Meta, Struct, field
+
+from raftchaos import limits
+from raftchaos.model.schema.base import SpecModel, document_keys
+from raftchaos.model.schema.violations import FieldConflict, Violation
+
+_MIN_INTERVAL_SECONDS: Final = 0.1
+"""The shortest pulse or repetition interval. It is limited because every injection locks the undo journal."""
+_IntervalSeconds = Annotated[float, Meta(ge=_MIN_INTERVAL_SECONDS, le=limits.MAX_STEP_DURATION)]
+
+
+class Pulse(SpecModel):
+    """Switches a continuous fault on and off.
+
+    Clients tend to give up when errors are constant, whereas a flapping fault exposes retry storms. A pulsing fault is
+    still one run with one undo record, and the run stays active for the whole step, including the dormant periods.
+    """
+
+    active_seconds: Annotated[_IntervalSeconds, "How long the fault is active each time, in seconds, 0.1 to a day."]
+    dormant_seconds: Annotated[_IntervalSeconds, "How long it is inactive in between, in seconds, 0.1 to a day."]
+    initial_delay_seconds: Annotated[
+        float,
+        Meta(ge=0, le=limits.MAX_STEP_DURATION),
+        "How long the run is active before the fault is active for the first time; default 0.",
+    ] = 0.0
+
+
+class Every(SpecModel):
+    """Repeats a one-shot fault for as long as its step lasts. The first injection is immediate."""
+
+    seconds: Annotated[_IntervalSeconds | None, "A fixed interval, in seconds, 0.1 to a day."] = None
+    mean_seconds: Annotated[
+        _IntervalSeconds | None,
+        "Intervals drawn at random with this mean (a Poisson process of the task's seed), in seconds, 0.1 to a day.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if (self.seconds is None) is (self.mean_seconds is None):
+            return FieldConflict("either seconds (a fixed interval) or meanSeconds (random intervals)")
+        return None
+
+
+class Parameters(SpecModel):
+    """The parameters of any fault.
+
+    Names are in camelCase and include their unit. Values are never converted, so "5" is not a number.
+    """
+
+    supports_pods: ClassVar[bool] = False
+    """Whether the fault can target Kubernetes pods."""
+    requires_pods: ClassVar[bool] = False
+    """Whether the fault can target nothing but pods."""
+    targets_controllers: ClassVar[bool] = False
+    """Whether the fault acts on the controllers of the pods, such as their Deployments.
+
+    If so, only one pod of each controller is selected. Otherwise, several nodes would inject the same fault.
+    """
+
+    @classmethod
+    def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a scenario's parameters overridden by those of a step. Both use the names in documents."""
+        return {**defaults, **overrides}
+
+    @classmethod
+    def with_pod_defaults(cls, parameters: dict[str, Any]) -> dict[str, Any]:
+        """Return the parameters with the defaults that make the fault affect everything in a pod.
+
+        The parameters use the names in documents. A narrower selection that they already contain is kept.
+        """
+        return parameters
+
+    @classmethod
+    def field_names(cls) -> list[str]:
+        """Return the parameter names that documents use, in declaration order but with `pulse` and `every` last."""
+        return sorted(document_keys(cls), key=lambda name: name in TIMING_PARAMETERS)
+
+
+PulseParameter = Annotated[
+    Pulse | None,
+    "Activates the fault in pulses: {activeSeconds, dormantSeconds, initialDelaySeconds}; if omitted, it is "
+    "always active.",
+]
+"""The parameter `pulse` of every continuous fault."""
+
+EveryParameter = Annotated[
+    Every | None,
+    "Repeats it while the step lasts: {seconds} for a fixed interval, {meanSeconds} for random ones; if "
+    "omitted, it is done once, and the step ends when its targets serve again.",
+]
+"""The parameter `every` of every one-shot fault."""
+
+
+class FaultParameters(Parameters):
+    """The parameters of a continuous fault."""
+
+    pulse: PulseParameter = None
+
+
+class OneShotParameters(Parameters):
+    """The parameters of a one-shot fault."""
+
+    every: EveryParameter = None
+
+
+TIMING_PARAMETERS: Final = ("pulse", "every")
+"""The parameters that determine when a fault is active, rather than what it does."""
+
+LOCATION_PARAMETERS: Final = ("namespace", "container", "pidFile", "proxy")
+"""The parameters that locate a target on a node. A fault in a pod has none of them."""
+
+ParametersClass = type[Parameters]
+Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]
+"""The way in which the users of a service notice a fault."""
+
+
+class FaultType(Struct, frozen=True, kw_only=True):
+    """An entry in the catalog of faults."""
+
+    type: str
+    kind: Literal["continuous", "oneShot"]
+    """A continuous fault has an undo record, is bound to the lease, and has the parameter `pulse`.
+
+    A one-shot fault has neither an undo record nor a lease, and has the parameter `every`.
+    """
+    parameters: ParametersClass
+    summary: str
+    symptom: Symptom = "other"
+    """The symptom that users notice. Lists of faults are grouped by it."""
+    needs: tuple[str, ...] = ()
+    """The capabilities that a node must have, by their names in `raftchaos.faults.runtime.capabilities`."""
+    protocol: Literal["tcp", "http"] | None = None
+    """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
+    revert_seconds: float
+    """The longest time that a revert takes. With the delays that `limits` allows, it fits in `limits.REVERT`."""
+    activity_phrase: str = "under the fault"
+    """The end of a sentence such as "no request reached proxy payments *while it was slowed*"."""
+    example: Mapping[str, Any] = field(default_factory=dict)
+    """The smallest useful set of parameters, by their names in documents."""
+
+    def __post_init__(self) -> None:
+        timing_field = "every" if self.kind == "oneShot" else "pulse"
+        if timing_field not in self.parameters.__struct_fields__:
+            raise TypeError(f"the parameters of the {self.kind} fault {self.type} have no field `{timing_field}`")

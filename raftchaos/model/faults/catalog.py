@@ -1,0 +1,34 @@
+"""The catalog of all built-in fault types, `FAULTS`.
+
+Each fault is declared in a module that is named after it. The catalog lists those modules, and imports one only when
+its entry is needed.
+
+The entries describe what documents may contain. The implementations are in `raftchaos.faults` and
+`raftchaos.proxy.faults`.
+"""
+
+from __future__ import annotations
+
+from collections import UserDict
+from importlib import import_module
+from typing import Final
+
+from raftchaos.model.faults import host
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
+
+
+class _LazyCatalog(UserDict[str, FaultType]):
+    """A mapping that imports each fault's module on first access, because a document uses only a few faults."""
+
+    def __getitem__(self, name: str) -> FaultType:
+        fault: FaultType | None = self.data[name]
+        if fault is None:
+            fault = proxy_fault_type(name) if name in PROXY_FAULTS else import_module(f"{host.__name__}.{name}").FAULT
+            self.data[name] = fault
+        return fault
+
+
+_FAULT_NAMES: Final = sorted([*PROXY_FAULTS, *host.HOST_FAULTS])
+FAULTS: Final = _LazyCatalog(dict.fromkeys(_FAULT_NAMES))  # type: ignore[arg-type]
+"""Every fault by its type, in alphabetical order."""

@@ -1,0 +1,9 @@
+"""The parameters of the faults that act on hosts and pods. Each module declares the fault of its name as `FAULT`."""
+
+from __future__ import annotations
+
+from pkgutil import iter_modules
+from typing import Final
+
+HOST_FAULTS: Final = tuple(module.name for module in iter_modules(__path__))
+"""The types of all faults in this package."""

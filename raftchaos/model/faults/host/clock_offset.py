@@ -1,0 +1,42 @@
+"""The `clock_offset` fault: a command runs with a clock that is ahead or behind."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.model.faults.base import FaultParameters, FaultType
+from raftchaos.model.faults.plugin_command import Command
+from raftchaos.model.schema.base import Constraint
+
+_MAX_OFFSET_SECONDS: Final = 3.2e9  # About a hundred years.
+
+
+class ClockOffsetParameters(FaultParameters):
+    """Runs a command with libfaketime. Programs that do not use the C library see the real clock."""
+
+    command: Annotated[
+        Command,
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
+        "shell and is stopped when the fault ends.",
+    ]
+    offset_seconds: Annotated[
+        float,
+        Meta(ge=-_MAX_OFFSET_SECONDS, le=_MAX_OFFSET_SECONDS),
+        Constraint(bool, "an offset other than 0, or nothing would be wrong"),
+        "How far its clock is ahead, in seconds, negative for behind; default 3600.",
+    ] = 3600.0
+
+
+FAULT = FaultType(
+    type="clock_offset",
+    kind="continuous",
+    parameters=ClockOffsetParameters,
+    summary="an allowed command runs with its clock ahead or behind",
+    symptom="wrong",
+    needs=("faketime",),
+    revert_seconds=1.4,
+    activity_phrase="while its clock was wrong",
+    example={"command": ["checkout"], "offsetSeconds": 3600},
+)

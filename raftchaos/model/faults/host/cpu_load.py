@@ -1,0 +1,41 @@
+"""The `cpu_load` fault: worker processes keep the node's CPUs busy."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.model.faults.base import FaultParameters, FaultType
+from raftchaos.model.schema.values import PositivePercent
+
+_MAX_WORKERS: Final = 256
+
+
+class CpuLoadParameters(FaultParameters):
+    """Consumes CPU time in separate worker processes.
+
+    If a control group limits the peer's CPU time, a fifth of that time is left unused. In a pod, the workers consume
+    the time that the container's limits allow.
+    """
+
+    supports_pods = True
+
+    workers: Annotated[
+        Annotated[int, Meta(ge=1, le=_MAX_WORKERS)] | None,
+        "Number of busy processes, each using at most one CPU; if omitted, one for each CPU of the peer.",
+    ] = None
+    percent: Annotated[PositivePercent, "Share of the time that each is busy, above 0, at most 100; default 100."] = (
+        100.0
+    )
+
+
+FAULT = FaultType(
+    type="cpu_load",
+    kind="continuous",
+    parameters=CpuLoadParameters,
+    summary="CPUs are kept busy, as by a noisy neighbour",
+    symptom="overloaded",
+    revert_seconds=1.5,
+    activity_phrase="while it was to be loaded",
+)

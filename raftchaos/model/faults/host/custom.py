@@ -1,0 +1,43 @@
+"""The `custom` fault: two executables that the peer's operator provides inject and revert the fault."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.faults.base import FaultParameters, FaultType
+from raftchaos.model.schema.secrets import SECRET
+from raftchaos.model.schema.values import Name
+
+_MAX_ARGUMENTS: Final = 32
+_MAX_ARGUMENT_LENGTH: Final = 1024
+
+Argument = Annotated[str, Meta(max_length=_MAX_ARGUMENT_LENGTH)] | bool | int | float
+
+
+class CustomParameters(FaultParameters):
+    """Runs the executables `inject` and later `revert` of a plug-in that the peer's operator has allowed.
+
+    No text from the experiment is ever executed. The experiment only names the plug-in and passes values to it.
+    """
+
+    plugin: Annotated[Name, "Name of a folder in the peer's --plugins folder, with `inject` and `revert`."]
+    arguments: Annotated[
+        dict[Annotated[str, Meta(min_length=1, max_length=limits.MAX_NAME_LENGTH)], Annotated[Argument, SECRET]],
+        Meta(max_length=_MAX_ARGUMENTS),
+        "Values that both executables get as JSON in RAFTCHAOS_ARGUMENTS: strings, numbers or booleans.",
+    ] = {}
+
+
+FAULT = FaultType(
+    type="custom",
+    kind="continuous",
+    parameters=CustomParameters,
+    summary="your own executables inject and revert the fault",
+    needs=("plugins",),
+    revert_seconds=1.5,
+    activity_phrase="while its plug-in was active",
+    example={"plugin": "maintenance-page"},
+)

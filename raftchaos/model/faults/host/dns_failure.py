@@ -1,0 +1,50 @@
+"""The `dns_failure` fault: DNS lookups time out or are refused."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, Self
+
+from msgspec.structs import replace
+
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.network_base import Hosts, NamespaceParameters
+from raftchaos.model.schema.values import PositivePercent
+
+
+class DnsFailureParameters(NamespaceParameters):
+    """Makes name servers silent or unreachable. Names that are cached or listed in /etc/hosts still resolve."""
+
+    mode: Annotated[
+        Literal["timeout", "refused"],
+        "How lookups fail: timeout (responses are dropped, the default) or refused (the port of the server is "
+        "closed: an error at once).",
+    ] = "timeout"
+    servers: Annotated[
+        Hosts | None,
+        "Name servers: an IP address, a network, or a list; if omitted, all of them, those on loopback too.",
+    ] = None
+    percent: Annotated[
+        PositivePercent, "Share of the packets that are affected, above 0, at most 100; default 100."
+    ] = 100.0
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The name servers."""
+        return self.servers
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy with these addresses as its `servers`."""
+        return replace(self, servers=addresses)
+
+
+FAULT = FaultType(
+    type="dns_failure",
+    kind="continuous",
+    parameters=DnsFailureParameters,
+    summary="DNS lookups fail: name servers do not answer, or refuse",
+    symptom="down",
+    needs=("netAdmin", "nftables"),
+    revert_seconds=1.0,
+    activity_phrase="while names could not be looked up",
+    example={"mode": "timeout"},
+)

@@ -1,0 +1,43 @@
+"""The `packet_reject` fault: packets between the node and other hosts are rejected with an error."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.network_base import Direction, NetworkParameters
+from raftchaos.model.schema.violations import FieldConflict, Violation
+
+
+class PacketRejectParameters(NetworkParameters):
+    """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall."""
+
+    answer: Annotated[
+        Literal["tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"],
+        "What the sender gets: tcpReset (the default; TCP only), or one of the ICMP messages portUnreachable, "
+        "hostUnreachable and adminProhibited. TCP of this node reacts to those at its next retransmission, after a "
+        "second; its UDP senders get EPERM.",
+    ] = "tcpReset"
+    direction: Annotated[
+        Direction,
+        "Whose packets are refused: both (the default), incoming (those of the hosts), or outgoing (those of this "
+        "node).",
+    ] = "both"
+
+    def validate(self) -> Violation | None:
+        if self.answer == "tcpReset" and self.protocol not in (None, "tcp"):
+            return FieldConflict("an ICMP message such as portUnreachable, since tcpReset applies only to TCP")
+        return super().validate()
+
+
+FAULT = FaultType(
+    type="packet_reject",
+    kind="continuous",
+    parameters=PacketRejectParameters,
+    summary="packets to and from hosts are refused with a TCP reset or an ICMP message",
+    symptom="down",
+    needs=("netAdmin", "nftables"),
+    revert_seconds=1.0,
+    activity_phrase="while it refused packets",
+    example={"ports": 5432},
+)

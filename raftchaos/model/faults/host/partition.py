@@ -1,0 +1,29 @@
+"""The `partition` fault: the node is cut off from other hosts."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.network_base import Direction, NetworkParameters
+
+
+class PartitionParameters(NetworkParameters):
+    """Drops packets silently, as in a network partition."""
+
+    direction: Annotated[
+        Direction, "Which packets are dropped: both (the default), incoming (to this node), or outgoing (to the hosts)."
+    ] = "both"
+
+
+FAULT = FaultType(
+    type="partition",
+    kind="continuous",
+    parameters=PartitionParameters,
+    summary="packets to and from hosts are dropped, both ways or one",
+    symptom="down",
+    needs=("netAdmin", "nftables"),
+    revert_seconds=1.0,
+    activity_phrase="while it was cut off",
+    example={"hosts": "10.1.0.0/16"},
+)

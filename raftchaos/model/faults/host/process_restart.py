@@ -1,0 +1,59 @@
+"""The `process_restart` fault: a service is restarted by systemd or by a command that the operator allows."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.model.faults.base import EveryParameter, FaultType
+from raftchaos.model.faults.plugin_command import Command
+from raftchaos.model.faults.process_selector import SELECTION_RULE, ProcessSelection
+from raftchaos.model.schema.base import Constraint
+from raftchaos.model.schema.violations import FieldConflict, Violation
+
+_UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
+
+
+class ProcessRestartParameters(ProcessSelection):
+    """Restarts a systemd unit, or runs a command that restarts the selected processes."""
+
+    supports_pods = False
+
+    unit: Annotated[
+        Annotated[
+            str,
+            Meta(max_length=255),
+            Constraint(_UNIT_NAME.fullmatch, "the full name of a systemd unit, such as nginx.service"),
+        ]
+        | None,
+        "A systemd unit with its suffix, e.g. nginx.service; needs systemd.",
+    ] = None
+    command: Annotated[
+        Command | None,
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
+        "shell. Select the restarted processes too, so that they can be counted.",
+    ] = None
+    every: EveryParameter = None
+
+    def validate(self) -> Violation | None:
+        if (self.unit is None) is (self.command is None):
+            return FieldConflict("either unit (a systemd unit) or command")
+        if self.unit is not None and self.has_selector:
+            return FieldConflict("a unit alone: it names its processes itself")
+        if self.command is not None and not self.has_selector:
+            return FieldConflict(f"the command together with {SELECTION_RULE}")
+        return super().validate()
+
+
+FAULT = FaultType(
+    type="process_restart",
+    kind="oneShot",
+    parameters=ProcessRestartParameters,
+    summary="a service is restarted, by systemd or by an allowed command",
+    symptom="down",
+    revert_seconds=1.5,
+    activity_phrase="when it was to be restarted",
+    example={"unit": "checkout.service"},
+)

@@ -1,0 +1,174 @@
+"""The shared parameters of the kernel-level network faults, which select a namespace, an interface and packets."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import re
+from typing import Annotated, Final, Literal, Self
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from raftchaos.model.faults.base import FaultParameters
+from raftchaos.model.faults.process_selector import Word
+from raftchaos.model.schema.base import ONE_OR_MORE, Constraint, ErrorMessage, SpecModel, Validator
+from raftchaos.model.schema.violations import FieldConflict, InvalidValue, Violation
+
+_MAX_HOSTS: Final = 64  # Addresses, networks and names in one fault.
+_MAX_PORTS: Final = 64  # Ports and port ranges in one fault.
+_MAX_PID: Final = 2**22  # Linux's PID_MAX_LIMIT.
+
+HOST_RULE: Final = "an IP address, a network such as 10.1.0.0/16, or a host name"
+PORT_RULE: Final = "a port from 1 to 65535, or a range such as 8000-8010"
+
+_INTERFACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}")
+_NAMESPACE: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
+_HOST_NAME: Final = re.compile(r"(?=.{1,253}\Z)(?:[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\.)*[A-Za-z][A-Za-z0-9_-]{0,62}\.?")  # fmt: skip # noqa: E501
+_PORT_RANGE: Final = re.compile(r"(\d{1,5})-(\d{1,5})")
+_MAX_PORT: Final = 65_535
+
+
+def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    """Parse an IP address or a CIDR network. Return None for a host name.
+
+    Raises:
+        ValueError: The text is none of these, or it has host bits or an IPv6 scope.
+    """
+    if "/" not in text and _HOST_NAME.fullmatch(text):
+        return None
+    # An IPv6 scope may contain any characters, and they would end up in the script that is passed to nft.
+    if "%" in text:
+        raise ValueError("an address has no scope here")
+    return ipaddress.ip_network(text)
+
+
+def _validate_host(text: str) -> Violation | None:
+    with contextlib.suppress(ValueError):
+        parse_network(text)
+        return None
+    if "%" in text:
+        return InvalidValue(HOST_RULE)
+    try:
+        network = ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        return InvalidValue(HOST_RULE)
+    address = text.partition("/")[0]
+    return InvalidValue(f"a network without host bits: {network} for the whole of it, or {address} for the one address")
+
+
+def _is_port(value: int | str) -> bool:
+    first, last = port_range(value)
+    return 1 <= first <= last <= _MAX_PORT
+
+
+def port_range(value: int | str) -> tuple[int, int]:
+    """Return the first and last port of a port or a port range, or (0, 0) if the value is neither."""
+    if isinstance(value, int):
+        return value, value
+    match = _PORT_RANGE.fullmatch(value)
+    return (int(match[1]), int(match[2])) if match else (0, 0)
+
+
+Hosts = Annotated[
+    list[Annotated[str, Validator(_validate_host)]], Meta(min_length=1, max_length=_MAX_HOSTS), ONE_OR_MORE
+]
+"""One or more addresses, networks or host names. After validation, it is always a list."""
+
+Ports = Annotated[
+    list[Annotated[int | str, Constraint(_is_port, PORT_RULE), ErrorMessage(PORT_RULE)]],
+    Meta(min_length=1, max_length=_MAX_PORTS),
+    ONE_OR_MORE,
+]
+"""One or more ports or port ranges. After validation, it is always a list."""
+
+Interface = Annotated[
+    str, Constraint(_INTERFACE.fullmatch, "the name of a network interface, such as eth0 (at most 15 characters)")
+]
+"""The name of a network interface."""
+
+Direction = Literal["both", "incoming", "outgoing"]
+
+
+class Namespace(SpecModel):
+    """A network namespace on the node, identified by its name or by a process or container inside it."""
+
+    name: Annotated[
+        Annotated[str, Constraint(_NAMESPACE.fullmatch, "the name of a network namespace, as `ip netns list` shows it")]
+        | None,
+        "Its name, as `ip netns list` shows it.",
+    ] = None
+    pid: Annotated[
+        Annotated[int, Meta(ge=1, le=_MAX_PID)] | None, "A process that is in it, e.g. the first of a container."
+    ] = None
+    container: Annotated[Word | None, "Name of a container on this host, or at least 12 characters of its id."] = None
+
+    def validate(self) -> Violation | None:
+        if len(self.to_document()) != 1:
+            return FieldConflict("one of name, pid and container")
+        return super().validate()
+
+    def label(self) -> str:
+        """Return a short label without spaces, such as `netns=blue` or `pid=42`."""
+        return f"netns={self.name}" if self.name is not None else f"pid={self.pid}"
+
+
+class NamespaceParameters(FaultParameters):
+    """The parameters of a fault in one network namespace, on one interface or on all except loopback."""
+
+    supports_pods = True
+
+    namespace: Annotated[
+        Namespace | None,
+        "The network namespace, as {name}, {pid} or {container}; if omitted, the one that the peer is in, or that "
+        "of the pod.",
+    ] = None
+    interface: Annotated[
+        Interface | None, "Only traffic through this network interface; if omitted, any interface."
+    ] = None
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The addresses, networks and host names whose packets are affected; None for all."""
+        return None
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy whose `remote_hosts` are the addresses to which its host names resolve."""
+        return self
+
+
+class NetworkParameters(NamespaceParameters):
+    """Selects the packets that match all given fields.
+
+    The remote end is called the *host*. `ports` are ports of that host, and `localPorts` are ports of the node.
+    """
+
+    hosts: Annotated[
+        Hosts | None,
+        "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of them. Names are looked "
+        "up again while the fault is active; if omitted, every host, loopback excepted.",
+    ] = None
+    ports: Annotated[
+        Ports | None, "Remote ports, for services that this node calls: a number, a range (8000-8010), or a list."
+    ] = None
+    local_ports: Annotated[
+        Ports | None, "Local ports, for services of this node: a number, a range (8000-8010), or a list."
+    ] = None
+    protocol: Annotated[
+        Literal["tcp", "udp", "icmp"] | None,
+        "Only packets of this protocol (icmp: ICMPv6 too); if omitted, any protocol.",
+    ] = None
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The parameter `hosts`."""
+        return self.hosts
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy with these addresses as its `hosts`."""
+        return replace(self, hosts=addresses)
+
+    def validate(self) -> Violation | None:
+        if self.protocol == "icmp" and (self.ports or self.local_ports):
+            return FieldConflict("no ports together with the protocol icmp, which has none")
+        return super().validate()

@@ -1,0 +1,19 @@
+"""The type of a parameter that names an executable in the peer's plug-in folder, followed by its arguments."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.schema.base import Constraint
+from raftchaos.model.schema.names import COMMAND_RULE, is_command
+from raftchaos.model.schema.secrets import SECRET_ARGUMENTS
+
+Command = Annotated[
+    list[Annotated[str, Meta(max_length=limits.MAX_PATH_LENGTH)]],
+    Meta(min_length=1, max_length=32),
+    Constraint(is_command, COMMAND_RULE),
+    SECRET_ARGUMENTS,
+]

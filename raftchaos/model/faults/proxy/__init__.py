@@ -1,0 +1,28 @@
+"""The declarations of the faults that a proxy injects.
+
+Each module is named after one fault type. It defines the class of the fault's parameters and its catalog entry,
+`FAULT`. The same parameter classes validate documents and configure the implementations in `raftchaos.proxy.faults`.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from pkgutil import iter_modules
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from raftchaos.model.faults.proxy_base import ProxyFaultType
+
+EXPLORE: Final = "explore"
+INTERNAL_FAULTS: Final = (EXPLORE,)
+"""The types that only raftchaos itself adds to a step. They are not in the catalog, so users cannot name them."""
+ALL_PROXY_FAULTS: Final = tuple(sorted(file.name for file in iter_modules(__path__)))
+"""All fault types that the data plane implements."""
+PROXY_FAULTS: Final = tuple(name for name in ALL_PROXY_FAULTS if name not in INTERNAL_FAULTS)
+"""The proxy fault types that users can name in documents."""
+
+
+def proxy_fault_type(name: str) -> ProxyFaultType:
+    """Import and return the catalog entry of a type in `ALL_PROXY_FAULTS`."""
+    fault: ProxyFaultType = import_module(f"{__name__}.{name}").FAULT
+    return fault

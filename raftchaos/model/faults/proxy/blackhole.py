@@ -1,0 +1,39 @@
+"""The `blackhole` fault: a proxy stops relaying data, as if a cable had been unplugged."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.schema.base import INTERNAL
+from raftchaos.model.schema.values import Direction, Milliseconds
+
+
+class BlackholeParameters(ConnectionFaultParameters):
+    """Holds back the data that flows through a proxy, while the connections stay open."""
+
+    close_after_ms: Annotated[
+        Milliseconds,
+        "Time under the fault after which a connection is closed, in milliseconds, 0 to 600000; default 0: never.",
+    ] = 0.0
+    direction: Annotated[
+        Direction,
+        "Which data is held: downstream (responses from the service, the default), upstream (requests to it), or both.",
+    ] = "downstream"
+    afterwards: Annotated[
+        Literal["resume", "close"],
+        "What happens to a connection when the fault ends: resume (the default): held data arrives, as when a "
+        "network heals; close: it is closed, and held data is lost.",
+    ] = "resume"
+    # The toxiproxy API sets "dropped", which discards the data instead of holding it.
+    data: Annotated[Literal["held", "dropped"], INTERNAL] = "held"
+
+
+FAULT = ProxyFaultType(
+    type="blackhole",
+    parameters=BlackholeParameters,
+    protocol="tcp",
+    summary="data through a proxy stops arriving; the connection stays open",
+    symptom="slow",
+    activity_phrase="while it did not answer",
+)

@@ -1,0 +1,35 @@
+"""The `connection_refused` fault: a proxy refuses new connections."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.schema.base import INTERNAL
+
+
+class ConnectionRefusedParameters(ConnectionFaultParameters):
+    """Closes the port of a proxy, so that new connections are refused. Open connections are not affected.
+
+    The kernel does not report the connections that it refuses. The port therefore stays open until the first client
+    connects. That connection is accepted, counted and reset, as if the server were shutting down. If no client
+    connects, the fault has had no effect.
+
+    With `probability`, `match` or `sample`, the port stays open and the selected connections are reset.
+    """
+
+    # If true, the port is closed immediately, so it remains unknown whether any client tried to connect.
+    unseen: Annotated[bool, INTERNAL] = False
+
+    # Without a listener, connections would go straight to the pod. Use `packet_reject` to refuse them there.
+    supports_pods = False
+
+
+FAULT = ProxyFaultType(
+    type="connection_refused",
+    parameters=ConnectionRefusedParameters,
+    protocol="tcp",
+    summary="new connections to a proxy are refused; the first is accepted and reset, then the port is closed",
+    symptom="down",
+    activity_phrase="while it refused connections",
+)

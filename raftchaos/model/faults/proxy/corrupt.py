@@ -1,0 +1,42 @@
+"""The `corrupt` fault: a proxy changes or drops some of the bytes that it relays."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from raftchaos import limits
+from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.schema.values import Direction, Probability
+from raftchaos.model.schema.violations import FieldConflict, Violation
+
+
+class CorruptParameters(ConnectionFaultParameters):
+    """Corrupts the data that flows through a proxy, regardless of its protocol."""
+
+    mode: Annotated[
+        Literal["bitFlips", "randomBytes", "truncation"],
+        "bitFlips (the default): one bit of a byte is flipped; randomBytes: a byte is replaced with a random one; "
+        "truncation: only the first half of a burst arrives.",
+    ] = "bitFlips"
+    rate: Annotated[
+        Probability, "Share of the bytes that are damaged, 0 to 0.1; of the bursts (truncation) 0 to 1; default 0.001."
+    ] = 0.001
+    direction: Annotated[Direction, "Which data is damaged: downstream (the default), upstream, or both."] = (
+        "downstream"
+    )
+
+    def validate(self) -> Violation | None:
+        if self.mode == "truncation" or self.rate <= limits.MAX_CORRUPTION_RATIO:
+            return None
+        return FieldConflict("a rate of at most 0.1, unless mode is truncation")
+
+
+FAULT = ProxyFaultType(
+    type="corrupt",
+    parameters=CorruptParameters,
+    protocol="tcp",
+    summary="data through a proxy arrives damaged",
+    symptom="wrong",
+    activity_phrase="while its data was damaged",
+    example={"rate": 0.01},
+)

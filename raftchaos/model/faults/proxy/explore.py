@@ -1,0 +1,82 @@
+"""The internal `explore` fault, which makes proxies take part in a search for weak spots.
+
+The proxies add trial tokens to requests and inject the faults that those tokens name. `spec.explore` resolves to this
+fault; documents cannot name it directly. This module also defines which fault types a search can use as candidates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
+
+from raftchaos.model.explore.findings import Exploration
+from raftchaos.model.faults.proxy_base import ProxyFaultType, ProxyParameters
+from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.records.record import from_plain
+
+PER_REQUEST_TYPES: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_modify", "latency", "reset_peer")
+"""The types that a trial token can name, because they can be injected into a single request or gRPC call."""
+GLOBAL_FAULT_TYPES: Final = (
+    *PER_REQUEST_TYPES,
+    *("bandwidth", "corrupt", "kafka_error", "limit_data", "limit_time", "mysql_error"),
+    *("postgresql_error", "rate_limit", "redis_error", "slicer", "slow_close", "websocket"),
+)
+"""The types that can be global faults. This excludes the types that act before a connection is established."""
+BYTE_STREAM_TYPES: Final = ("blackhole", "latency", "reset_peer")
+"""The types that act on the byte stream. If one of them affects all requests, it also affects gRPC calls."""
+_SELECTING_PARAMETERS: Final = ("proxy", "calls", "match", "sample", "pulse")
+"""The parameters that select traffic. A candidate must not set them, because the search makes that selection."""
+
+
+def validate_candidate(type_: str, parameters: Mapping[str, Any], *, is_global: bool) -> Violation | None:
+    """Return why a search cannot use this fault as a candidate, or None if it can.
+
+    Args:
+        parameters: Valid parameters of the fault type, by their names in documents.
+        is_global: Whether the candidate is a global fault rather than one that is injected into single requests.
+    """
+    allowed_types = GLOBAL_FAULT_TYPES if is_global else PER_REQUEST_TYPES
+    if type_ not in allowed_types:
+        hint = ", or this one only at proxies that `everybody` names" if type_ in GLOBAL_FAULT_TYPES else ""
+        return FieldConflict(f"one of the types {', '.join(sorted(allowed_types))}{hint}")
+    selectors = [name for name in _SELECTING_PARAMETERS if parameters.get(name) is not None]
+    if parameters.get("probability", 1) != 1:
+        selectors.append("probability")
+    if parameters.get("pattern", "random") != "random":
+        selectors.append("pattern")
+    if selectors:
+        return FieldConflict(f"a fault without {selectors[0]}: the search chooses the requests that get it")
+    return None
+
+
+class ExploreParameters(ProxyParameters):
+    """Makes proxies take part in a search for weak spots. By itself, it does not affect any request."""
+
+    supports_pods = False
+
+    exploration: Annotated[dict[str, Any], "What to explore: an `Exploration` as plain data."]
+
+    def decode_exploration(self) -> Exploration:
+        """Decode the parameter `exploration`.
+
+        Raises:
+            ValueError: The data is not a valid `Exploration`.
+        """
+        return from_plain(self.exploration, Exploration)
+
+    def target_proxies(self, available: list[str]) -> list[str]:
+        """Return the named proxies, or else the entry and the candidates' proxies that are `available`."""
+        if self.proxy is not None:
+            return list(self.proxy)
+        exploration = self.decode_exploration()
+        involved_proxies = {exploration.entry, *(candidate.proxy for candidate in exploration.candidates)}
+        return [name for name in available if name in involved_proxies]
+
+
+FAULT = ProxyFaultType(
+    type="explore",
+    parameters=ExploreParameters,
+    protocol="tcp",
+    summary="requests through proxies get the faults that an exploration chooses",
+    activity_phrase="during the search for weak spots",
+)

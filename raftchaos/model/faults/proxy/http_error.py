@@ -1,0 +1,113 @@
+"""The `http_error` fault: a proxy answers HTTP requests with an error instead of forwarding them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import Meta
+
+from raftchaos.model.faults.provider_errors import Provider
+from raftchaos.model.faults.proxy_base import ProxyFaultType, RequestFaultParameters
+from raftchaos.model.schema.secrets import SECRET
+from raftchaos.model.schema.values import Body, ClientKeySpec, HeaderValue, HttpToken, Milliseconds
+from raftchaos.model.schema.violations import ExclusiveFields, FieldConflict, Violation
+
+_MAX_STATUS_CODES: Final = 20
+_MAX_HEADERS: Final = 32
+
+DEFAULT_STATUS_CODE = 503
+StatusCode = Annotated[int, Meta(ge=400, le=599)]
+Count = Annotated[int, Meta(ge=1, le=1_000_000)]
+
+
+class HttpErrorParameters(RequestFaultParameters):
+    """Answers HTTP requests with a client error (4xx) or a server error (5xx).
+
+    The service never sees these requests. To change the service's own responses, use `http_modify`.
+    """
+
+    status_code: Annotated[
+        StatusCode | None, "Status code of the responses, 400 to 599; default 503, unless statusCodes is given."
+    ] = None
+    status_codes: Annotated[
+        Annotated[list[StatusCode], Meta(min_length=1, max_length=_MAX_STATUS_CODES)] | None,
+        "Status codes, each 400 to 599; one is chosen at random for each response.",
+    ] = None
+    provider: Annotated[
+        Provider | None,
+        "The provider whose errors are imitated, so that its client library recognizes them: body, content type "
+        "and headers are as anthropic, gemini, openai, s3 or stripe send them for that status (as of 2026).",
+    ] = None
+    body: Annotated[
+        Body | None,
+        "Body of the responses: text, or data that is sent as JSON; if omitted, a line that names raftchaos.",
+    ] = None
+    content_type: Annotated[
+        HeaderValue | None, "Content type of the body; if omitted, application/json for data, text/plain for a text."
+    ] = None
+    headers: Annotated[
+        Annotated[dict[HttpToken, Annotated[HeaderValue, SECRET]], Meta(min_length=1, max_length=_MAX_HEADERS)] | None,
+        "Headers of the responses, by name, such as Retry-After.",
+    ] = None
+    delay_ms: Annotated[
+        Milliseconds,
+        "Delay before the response, in milliseconds, 0 to 600000; default 0. A gateway typically returns 504 "
+        "after about 30000.",
+    ] = 0.0
+    pattern: Annotated[
+        Literal["random", "burst", "sequential"],
+        "Which requests fail. random (the default): each fails with the given probability; burst: each starts a "
+        "burst of errorsInRow errors with that probability; sequential: the first errorsInRow requests of each "
+        "client fail, then none.",
+    ] = "random"
+    errors_in_row: Annotated[Count, "Number of consecutive errors, for burst and sequential; default 3."] = 3
+    passes_in_row: Annotated[
+        Count | None, "For sequential: requests that pass before the errors begin again; if omitted, they never do."
+    ] = None
+    per: Annotated[
+        ClientKeySpec,
+        "What identifies a client, for sequential: clientAddress (the default), connection, header:NAME or "
+        "cookie:NAME.",
+    ] = "clientAddress"
+
+    @classmethod
+    def normalize(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Fill in the default status and content type, so that `statusCode` or `statusCodes` is always present."""
+        if given.get("statusCode") is None and given.get("statusCodes") is None:
+            given = {**given, "statusCode": DEFAULT_STATUS_CODE}
+        if isinstance(given.get("body"), dict | list):
+            return {"contentType": "application/json", **given}
+        return given
+
+    def validate(self) -> Violation | None:
+        if self.status_code is not None and self.status_codes is not None:
+            return ExclusiveFields(("statusCode", "statusCodes"))
+        if self.provider is not None and (self.body is not None or self.content_type is not None):
+            return FieldConflict("provider, or body and contentType, not both")
+        if self.passes_in_row is not None and self.pattern != "sequential":
+            return FieldConflict("passesInRow only with pattern: sequential")
+        return None
+
+    @classmethod
+    def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+        """Merge the parameters. A step's `statusCode` or `statusCodes` replaces both of the scenario's."""
+        status_fields = {"statusCode", "statusCodes"}
+        if status_fields & overrides.keys():
+            defaults = {key: value for key, value in defaults.items() if key not in status_fields}
+        return {**defaults, **overrides}
+
+    def possible_status_codes(self) -> list[int]:
+        """Return all status codes that a response may have."""
+        return list(self.status_codes) if self.status_codes else [self.status_code or DEFAULT_STATUS_CODE]
+
+
+FAULT = ProxyFaultType(
+    type="http_error",
+    parameters=HttpErrorParameters,
+    protocol="http",
+    summary="HTTP requests through a proxy get an error instead of the service's response",
+    symptom="wrong",
+    activity_phrase="while it answered with errors",
+    example={"statusCode": 503, "probability": 0.2},
+)

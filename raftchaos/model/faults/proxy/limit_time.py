@@ -1,0 +1,29 @@
+"""The `limit_time` fault: a proxy closes each connection a fixed time after its first byte."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.schema.values import Milliseconds
+
+
+class LimitTimeParameters(ConnectionFaultParameters):
+    """Closes each connection through a proxy a given time after its first byte."""
+
+    limit_ms: Annotated[
+        Milliseconds,
+        "Time from a connection's first byte, or its first one under the fault, until it is closed; in "
+        "milliseconds, 0 to 600000.",
+    ]
+
+
+FAULT = ProxyFaultType(
+    type="limit_time",
+    parameters=LimitTimeParameters,
+    protocol="tcp",
+    summary="connections through a proxy are closed some time after their first byte",
+    symptom="down",
+    activity_phrase="while its connections were cut off by their age",
+    example={"limitMs": 1000.0},
+)

@@ -1,0 +1,57 @@
+"""The `mysql_error` fault: a proxy rejects MySQL or MariaDB statements with the server's own errors."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal, get_args
+
+from raftchaos.model.faults.proxy_base import ProxyFaultType
+from raftchaos.model.faults.sql_base import StatementFaultParameters
+from raftchaos.model.schema.base import Shorthand
+
+MySqlErrorName = Literal[
+    "read_only", "deadlock", "lock_wait_timeout", "interrupted", "disk_full", "too_many_connections"
+]
+ERROR_NUMBERS: Final = dict(zip(get_args(MySqlErrorName), (1290, 1213, 1205, 1317, 1021, 1040), strict=True))
+_NAMES_BY_NUMBER: Final = {str(number): name for name, number in ERROR_NUMBERS.items()}
+_CLIENT_SIDE_ERRORS: Final = {
+    "2002": "connection_refused",
+    "2003": "connection_refused",
+    "2006": "reset_peer",
+    "2013": "reset_peer",
+}
+"""The error numbers that clients generate when a connection fails, each with the fault that causes it."""
+
+
+def _to_error_name(name_or_number: object) -> object:
+    """Replace a known error number with its name. Raise `ValueError` for an error that no server sends."""
+    if fault := _CLIENT_SIDE_ERRORS.get(str(name_or_number)):
+        raise ValueError(f"an error that a server sends; clients generate this one themselves: use the fault {fault}")
+    return _NAMES_BY_NUMBER.get(str(name_or_number), name_or_number)
+
+
+class MySqlErrorParameters(StatementFaultParameters):
+    """Rejects statements as a MySQL or MariaDB server in the given state would.
+
+    With the error `read_only`, queries for the variable `read_only` also report a replica. Connections that use
+    compression, or TLS that the proxy does not terminate (`proxy add --tls`), pass unchanged and make the verdict
+    inconclusive.
+    """
+
+    error: Annotated[
+        MySqlErrorName,
+        Shorthand(_to_error_name),
+        "read_only (1290, the default): a replica refuses to write; deadlock (1213): the transaction is rolled back; "
+        "lock_wait_timeout (1205), interrupted (1317), disk_full (1021); too_many_connections (1040): logins fail. "
+        "Only statements that write fail, unless `match` names others. The number may replace the name.",
+    ] = "read_only"
+
+
+FAULT = ProxyFaultType(
+    type="mysql_error",
+    parameters=MySqlErrorParameters,
+    protocol="tcp",
+    summary="MySQL or MariaDB refuses statements with its native errors, as in a failover",
+    symptom="wrong",
+    activity_phrase="while its statements were refused",
+    example={"error": "read_only"},
+)

@@ -1,0 +1,31 @@
+"""The `slow_close` fault: after one end closes a connection, the other end stays open for a while."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.schema.values import Direction, Milliseconds
+
+
+class SlowCloseParameters(ConnectionFaultParameters):
+    """Delays the closing of connections through a proxy."""
+
+    delay_ms: Annotated[Milliseconds, "Delay of the end of a stream, in milliseconds, 0 to 600000; default 1000."] = (
+        1000.0
+    )
+    direction: Annotated[
+        Direction,
+        "Which end is late: downstream (the service closes, the default), upstream (the client does), or both.",
+    ] = "downstream"
+
+
+FAULT = ProxyFaultType(
+    type="slow_close",
+    parameters=SlowCloseParameters,
+    protocol="tcp",
+    summary="connections through a proxy close late",
+    symptom="slow",
+    activity_phrase="while its connections closed slowly",
+    example={"delayMs": 1000.0},
+)

@@ -1,0 +1,59 @@
+"""The `websocket` fault: a proxy drops, delays or corrupts WebSocket messages, or closes the connection."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from raftchaos.model.faults.proxy_base import ProxyFaultType, RequestSelectionParameters
+from raftchaos.model.schema.base import Constraint
+from raftchaos.model.schema.values import CorruptionRate, Direction, Milliseconds, Probability
+
+_RESERVED_CLOSE_CODES = frozenset({1004, 1005, 1006, 1015})
+"""The close codes that must not appear in a close frame (RFC 6455, 7.4)."""
+
+
+def _is_sendable_close_code(code: int) -> bool:
+    """Return whether a close frame may carry this code. Codes from 1016 to 2999 are reserved for the protocol."""
+    return code not in _RESERVED_CLOSE_CODES and not 1016 <= code < 3000
+
+
+class WebsocketParameters(RequestSelectionParameters):
+    """Drops, delays or corrupts WebSocket messages (RFC 6455), also on connections that are already open."""
+
+    probability: Annotated[
+        Probability, "Share of the messages that are affected, 0 to 1; default 1; 0 affects none."
+    ] = 1.0
+    action: Annotated[
+        Literal["close", "drop", "delay", "corrupt"],
+        "drop (the default): a message does not arrive; delay: it is late, and so are those behind it; corrupt: "
+        "bytes of it are changed; close: in its place both ends get a close frame.",
+    ] = "drop"
+    close_code: Annotated[
+        int,
+        Meta(ge=1000, le=4999),
+        Constraint(_is_sendable_close_code, "a close code that may be sent (RFC 6455, 7.4), as 1001, 1011 or 4000"),
+        "Code of the close frames (close), 1000 to 4999; default 1011: something unexpected.",
+    ] = 1011
+    delay_ms: Annotated[Milliseconds, "Delay of a message (delay), in milliseconds, 0 to 600000; default 1000."] = (
+        1000.0
+    )
+    rate: Annotated[
+        CorruptionRate,
+        "Share of a message's bytes that are changed (corrupt), 0 to 0.1, at least the first; default 0.01.",
+    ] = 0.01
+    direction: Annotated[
+        Direction, "Which messages: downstream (from the service, the default), upstream (from the client), or both."
+    ] = "downstream"
+
+
+FAULT = ProxyFaultType(
+    type="websocket",
+    parameters=WebsocketParameters,
+    protocol="http",
+    summary="WebSocket messages are lost, late or damaged, or connections are closed with a code",
+    symptom="wrong",
+    activity_phrase="while its messages were disrupted",
+    example={"action": "drop", "probability": 0.1},
+)

@@ -1,0 +1,68 @@
+"""The parameters of a load: the requests that raftchaos sends to a service, and their rate."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.probes.base import Address, FilePath
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.values import HttpToken, RequestBody, RequestHeaders
+from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.model.spec.write_audit import LoadUrl, WriteAuditSpec, protocol_of
+
+_MAX_REQUEST_TIMEOUT_SECONDS: Final = 60.0
+
+
+class LoadParameters(SpecModel):
+    """Requests that are sent at a constant rate, whether or not the service responds (an open-loop load)."""
+
+    url: Annotated[
+        LoadUrl | None,
+        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed, and a status "
+        "of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.",
+    ] = None
+    address: Annotated[Address | None, "HOST:PORT in place of a URL: connections are made and closed."] = None
+    requests_per_second: Annotated[
+        float,
+        Meta(gt=0, le=limits.MAX_LOAD_RATE),
+        "Requests per second, in total over all sending nodes, above 0, at most 1000.",
+    ]
+    method: Annotated[HttpToken, "Method of the requests; default GET."] = "GET"
+    headers: Annotated[
+        RequestHeaders | None, "Headers of the requests by name. X-Request-ID is given to each request."
+    ] = None
+    body: Annotated[RequestBody | None, "Body of the requests, text, or data that is sent as JSON."] = None
+    ca_file: Annotated[
+        FilePath | None, "File on the sending node with the trusted certificates (PEM), instead of the system's."
+    ] = None
+    verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
+    timeout_seconds: Annotated[
+        float,
+        Meta(gt=0, le=_MAX_REQUEST_TIMEOUT_SECONDS),
+        "Seconds after its scheduled time at which a request without a complete response fails, above 0, at most "
+        "60; default 5.",
+    ] = 5.0
+    ledger: Annotated[
+        WriteAuditSpec | None,
+        "Each request writes a numbered record, and after the faults all that were confirmed must be there: `{}`, or "
+        "{read, ordered, allow, retries, settleSeconds}.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if (self.url is None) == (self.address is None):
+            return FieldConflict("either url or address")
+        has_http_fields = self.method != "GET" or self.headers or self.body is not None
+        if self.url is None and has_http_fields:
+            return FieldConflict("url together with method, headers or body: nothing is sent to an address")
+        if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
+            return FieldConflict("`ledger: {}` together with the url of a store, and no method, headers or body")
+        if self.ca_file is not None and not self.verify:
+            return FieldConflict("caFile or verify: false, not both")
+        if self.ledger is None:
+            return None
+        if self.url is None:
+            return FieldConflict("url together with ledger: nothing is written to an address")
+        return self.ledger.validate_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))

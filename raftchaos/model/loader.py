@@ -1,0 +1,245 @@
+"""The entry points that parse and validate documents, and resolve them into experiments.
+
+This module reads no files. Callers use `check_size` first, so that a huge file is rejected without being read. Every
+`InvalidDocument` that is raised here lists all problems at once, each with its file, path and line.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.schema.errors import (
+    ROOT_PATH_TEXT,
+    Origin,
+    Path,
+    Problem,
+    Problems,
+    format_value,
+    invalid_document_error,
+)
+from raftchaos.model.schema.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
+from raftchaos.model.schema.yaml_loader import read_yaml
+from raftchaos.model.spec.documents import ChaosOrchestration
+from raftchaos.model.spec.schedule import ScheduleSpec as ScheduleDocument
+from raftchaos.model.spec.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.schedules import Schedule
+from raftchaos.model.state.statuses import ConcurrencyPolicy
+from raftchaos.model.validation.document import Document, check_structure, resolve_documents
+
+__all__ = [
+    "Document",
+    "check_size",
+    "load_documents",
+    "load_files",
+    "parse_schedule",
+    "parse_submission",
+    "resolve",
+]
+
+
+_NO_OVERRIDES: Final = VariableOverrides()
+_REDACTED_VIOLATION: Final = InvalidValue("another; those of --set are shown")
+"""The replacement for a violation whose facts could reveal the value of an environment variable."""
+_ENVIRONMENT_REFERENCE: Final = rf"{FROM_ENVIRONMENT_KEY}\W+(\w+)"
+
+
+def check_size(size: int, source: str) -> None:
+    """Raise `InvalidDocument` if a file of `size` bytes is too large to be a document."""
+    if size > limits.MAX_DOCUMENT_BYTES:
+        actual = f"{size:,} bytes"
+        expected = f"a document of at most {limits.MAX_DOCUMENT_BYTES:,} bytes"
+        raise invalid_document_error([Problem(source, ROOT_PATH_TEXT, 1, actual, SizeLimitExceeded(expected))])
+
+
+def load_documents(text: str | bytes, source: str) -> list[Document]:
+    """Load the documents of one file. Its steps can refer only to its own scenarios, unlike with `load_files`."""
+    return load_files([(source, text)])
+
+
+def load_files(
+    files: Iterable[tuple[str, str | bytes]], overrides: VariableOverrides = _NO_OVERRIDES
+) -> list[Document]:
+    """Load and validate the documents of several files, whose steps can refer to each other's scenarios.
+
+    Args:
+        files: The name and content of each file.
+        overrides: The user's values for the documents' variables.
+
+    Raises:
+        InvalidDocument: Any file has a problem. The error names environment variables, but never shows their values.
+    """
+    files = list(files)
+    problems = Problems()
+    documents = _load_and_validate(files, overrides, problems)
+    if problems.recorded and overrides.environment:
+        # Load again with placeholders for the environment's values. A problem that changes depends on such a value,
+        # so any part of its message may be a secret.
+        masked = Problems()
+        _load_and_validate(
+            files, VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}), masked
+        )
+        referenced = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
+        description = (
+            f"a value from {', '.join(f'${name}' for name in sorted(referenced & overrides.environment.keys()))}"
+        )
+        safe_violations = {(problem.path, problem.violation) for problem in masked.recorded}
+        for index, problem in enumerate(problems.recorded):
+            if problem not in masked.recorded:
+                violation = (
+                    problem.violation if (problem.path, problem.violation) in safe_violations else _REDACTED_VIOLATION
+                )
+                problems.recorded[index] = replace(problem, found=description, violation=violation, suggestion=None)
+    problems.raise_if_any()
+    return documents
+
+
+def _load_and_validate(
+    files: Iterable[tuple[str, str | bytes]], overrides: VariableOverrides, problems: Problems
+) -> list[Document]:
+    documents: list[Document] = []
+    for source, text in files:
+        check_size(len(text), source)
+        decoded = _decode_text(text, source, problems)
+        if decoded is None:
+            continue
+        check_size(len(decoded.encode(errors="replace")), source)
+        problem_count = len(problems.recorded)
+        raw_documents = read_yaml(decoded, source, problems)
+        if not raw_documents and len(problems.recorded) == problem_count:
+            origin = Origin(source, {(): 1})
+            problems.add(
+                origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec")
+            )
+        checked = (
+            check_structure(apply_overrides(raw_document.data, overrides), raw_document.origin, problems)
+            for raw_document in raw_documents
+        )
+        documents.extend(document for document in checked if document is not None)
+    resolve_documents(documents, problems)
+    return documents
+
+
+def resolve(documents: Sequence[Document]) -> list[ResolvedOrchestration]:
+    """Return the experiments among the documents, with all scenarios looked up and all defaults filled in.
+
+    Raises:
+        InvalidDocument: A step refers to an unknown scenario, or has an invalid parameter.
+    """
+    problems = Problems()
+    resolved = resolve_documents(documents, problems)
+    problems.raise_if_any()
+    return resolved
+
+
+def parse_submission(document: object, source: str, scenarios: Sequence[object] = ()) -> ResolvedOrchestration:
+    """Resolve a ChaosOrchestration that was submitted as data, such as JSON.
+
+    Args:
+        document: The experiment.
+        source: The name to use in error messages in place of a file name.
+        scenarios: The scenarios and nested experiments that its steps refer to.
+
+    Raises:
+        InvalidDocument: A document is invalid. The problems have paths but no lines.
+    """
+    problems = Problems()
+    origin = Origin(source)
+    documents = [_parse_document(document, origin, problems, (), "ChaosOrchestration")]
+    for index, scenario in enumerate(scenarios):
+        documents.append(
+            _parse_document(scenario, origin, problems, ("scenarios", index), "ChaosScenario", "ChaosOrchestration")
+        )
+    resolved = resolve_documents([document for document in documents if document is not None], problems)
+    problems.raise_if_any()
+    return resolved[0]
+
+
+class ScheduleRequest(NamedTuple):
+    """The `schedule` and `concurrencyPolicy` of a submitted document."""
+
+    schedule: ScheduleDocument
+    policy: ConcurrencyPolicy
+
+    def to_schedule(self, orchestration: ResolvedOrchestration) -> Schedule:
+        """Return the schedule as the cluster stores it, without the time at which it is due next."""
+        spec = self.schedule
+        starting_deadline = spec.starting_deadline_seconds
+        history_limit = spec.history_limit
+        return Schedule(
+            orchestration.name,
+            orchestration,
+            spec.to_timing(),
+            self.policy,
+            starting_deadline,
+            history_limit,
+            suspended=spec.suspend,
+        )
+
+
+def parse_schedule(document: object) -> ScheduleRequest | None:
+    """Return the schedule of a document that `parse_submission` has accepted, or None if it runs immediately."""
+    if not isinstance(document, Mapping) or "schedule" not in document["spec"]:
+        return None
+    checked = check_structure(document, Origin(""), Problems())
+    if checked is None or not isinstance(checked.model, ChaosOrchestration) or checked.model.spec.schedule is None:
+        return None
+    return ScheduleRequest(checked.model.spec.schedule, ConcurrencyPolicy(checked.model.spec.concurrency_policy))
+
+
+def check_scenario(document: object, source: str) -> None:
+    """Validate a ChaosScenario that was submitted as data, and raise `InvalidDocument` if it is invalid."""
+    problems = Problems()
+    checked = _parse_document(document, Origin(source), problems, (), "ChaosScenario")
+    resolve_documents([] if checked is None else [checked], problems)
+    problems.raise_if_any()
+
+
+def _parse_document(data: object, origin: Origin, problems: Problems, prefix: Path, *kinds: str) -> Document | None:
+    """Validate the structure of a submitted document, which must be of one of the given kinds."""
+    if _is_too_deep(data):
+        problems.add(
+            origin,
+            prefix,
+            f"more than {limits.MAX_DOCUMENT_DEPTH} levels",
+            SizeLimitExceeded("a document of a few levels"),
+        )
+        return None
+    document = check_structure(data, origin, problems, prefix)
+    if document is not None and document.kind not in kinds:
+        problems.add(origin, (*prefix, "kind"), format_value(document.kind), NotAChoice(kinds[:1]))
+        return None
+    return document
+
+
+def _decode_text(text: str | bytes, source: str, problems: Problems) -> str | None:
+    if isinstance(text, str):
+        return text.removeprefix("\ufeff")
+    try:
+        # The codec "utf-8-sig" could not be imported in the sandbox.
+        return text.decode().removeprefix("\ufeff")
+    except UnicodeDecodeError as error:
+        line = text.count(b"\n", 0, error.start) + 1
+        actual = f"the byte 0x{text[error.start]:02x}, which is not UTF-8"
+        problems.add(Origin(source, {(): line}), (), actual, InvalidSyntax("text in YAML, encoded as UTF-8"))
+        return None
+
+
+def _is_too_deep(data: object) -> bool:
+    """Return whether data exceeds the nesting limit. This is iterative, because the data could overflow the stack."""
+    level = [data]
+    for _ in range(limits.MAX_DOCUMENT_DEPTH + 1):
+        level = [
+            child
+            for value in level
+            if isinstance(value, Mapping | list)
+            for child in (value.values() if isinstance(value, Mapping) else value)
+        ]
+        if not level:
+            return False
+    return True

@@ -1,0 +1,23 @@
+"""The counts of a probe under faults.
+
+They are separate from `raftchaos.model.state.evaluation`, so that clients need not import all reasons.
+"""
+
+from __future__ import annotations
+
+from raftchaos.records.record import Count, Record
+
+
+class CountsUnderFaults(Record, frozen=True, array_like=True):
+    """The results of a probe while faults were active."""
+
+    asked: Count = 0
+    """The number of probe results or, for a traffic probe, of requests."""
+    bad: Count = 0
+    """The number of those that failed."""
+    outage_ms: Count = 0
+    """The longest period in which no request was served."""
+
+    def plus(self, other: CountsUnderFaults) -> CountsUnderFaults:
+        """Return the combination of both: the sums of the counts, and the longer outage."""
+        return CountsUnderFaults(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))

@@ -1,0 +1,80 @@
+"""Copies of an experiment and its parts with all secrets redacted, for API responses and reports.
+
+`raftchaos.model.schema.secrets` defines how a field is declared secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from raftchaos.model.api.tasks import FaultView
+from raftchaos.model.explore.findings import Exploration, Findings
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import EXPLORE
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes import probe_type
+from raftchaos.model.schema.secrets import HIDDEN, redact_secrets
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedProbe, ResolvedStep
+from raftchaos.records.record import from_plain, to_plain
+
+
+def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False) -> FaultView:
+    """Return a fault as the API shows it. The parameters of an exploration are omitted, since they are shown
+    separately.
+    """
+    return FaultView(type_, {} if type_ == EXPLORE else _redact_fault_parameters(type_, parameters), one_shot)
+
+
+def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    """Redact a fault's parameters. If the fault's plug-in is not installed here, all of them are treated as secret."""
+    if type_ == EXPLORE:
+        return {"exploration": to_plain(redact_exploration(from_plain(parameters["exploration"], Exploration)))}
+    return (
+        redact_secrets(FAULTS[type_].parameters, parameters) if type_ in FAULTS else dict.fromkeys(parameters, HIDDEN)
+    )
+
+
+def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+    """Return an experiment with the secrets of all its parts, and the values of all variables, redacted."""
+    probes = map(_redact_probe, experiment.steady_state)
+    hooks = tuple(replace(hook, asks=_redact_probe(hook.asks)) for hook in experiment.hooks)
+    loads = (replace(load, sends=redact_load(load.sends)) for load in experiment.load)
+    steps = tuple(map(_redact_step, experiment.steps))
+    variables = dict.fromkeys(experiment.variables, HIDDEN)
+    experiment = replace(experiment, explore=experiment.explore and redact_exploration(experiment.explore))
+    return replace(
+        experiment, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables
+    )
+
+
+def redact_exploration(exploration: Exploration) -> Exploration:
+    """Return an exploration with the secrets of its candidate faults redacted."""
+    candidates = (
+        replace(candidate, parameters=_redact_fault_parameters(candidate.type, candidate.parameters))
+        for candidate in exploration.candidates
+    )
+    return replace(exploration, candidates=tuple(candidates))
+
+
+def redact_findings(findings: Findings) -> Findings:
+    """Return the findings of an exploration without the search's internal state."""
+    return replace(findings, memory=b"")
+
+
+def redact_load(parameters: LoadParameters) -> LoadParameters:
+    """Return the parameters of a load with their secrets redacted."""
+    return from_plain(redact_secrets(LoadParameters, to_plain(parameters)), LoadParameters)
+
+
+def _redact_probe(probe: ResolvedProbe) -> ResolvedProbe:
+    return replace(probe, parameters=redact_secrets(probe_type(probe.type).parameters, probe.parameters))
+
+
+def _redact_step(step: ResolvedStep) -> ResolvedStep:
+    faults = (
+        replace(fault, parameters=_redact_fault_parameters(fault.type, fault.parameters)) for fault in step.faults
+    )
+    return replace(step, faults=tuple(faults))

@@ -1,0 +1,16 @@
+"""A small framework for declaring documents, and for validating them with precise error messages.
+
+A *model* is a subclass of `SpecModel` that declares one mapping of a document. The annotations of its fields are the
+single source for validation, JSON schemas and reference pages. A *violation* is a rule that a value breaks, expressed
+as data. A *problem* is a violation together with its file, path and line. Validation continues after the first problem,
+so that a user sees all of them at once.
+
+- `base` defines `SpecModel` and the annotations of its fields. Start reading here.
+- `yaml_loader` parses YAML into plain data, and records the line of each value.
+- `validator` builds models from plain data, and reports the problems.
+- `violations` defines the violations, `errors` locates and collects them, and `error_text` puts them into words.
+- `json_schema` generates JSON schemas from models.
+- `values` and `names` define constrained types that many models use.
+- `secrets` declares which fields are secret, and redacts them.
+- `expressions` evaluates `{{ ... }}` and conditions in a sandbox.
+"""

@@ -1,0 +1,265 @@
+"""Validation problems: their location, their collection, and the descriptions of values in their messages.
+
+A `Problem` says where a document is invalid, what was found there, which rule that violates, and what the author
+probably meant. `Problems` collects them and raises them together as one `InvalidDocument`.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from typing import Any, Final
+
+from msgspec import Struct, field, to_builtins
+
+from raftchaos import limits
+from raftchaos.errors import InvalidDocument
+from raftchaos.hints import DidYouMean, ValidChoices
+from raftchaos.model.schema.error_text import format_expectation, format_problem
+from raftchaos.model.schema.violations import ChoiceViolation, MissingField, Violation
+
+Path = tuple[str | int, ...]
+"""The field names and list indexes that lead from the root of a document to a value."""
+
+ROOT_PATH_TEXT: Final = "(document)"
+"""The text that stands for the empty path in messages."""
+
+MISSING_VALUE: Final = MissingField("a value; remove this line to use the default")
+"""The violation of a key without a value. If that were allowed, an empty `names:` would select every node."""
+
+_MAX_VALUE_CHARS = 60  # Messages truncate longer values.
+_MAX_REPORTED_CHOICES = 100  # A document can define thousands of names, and each problem would repeat them.
+_MAX_SPELLING_CANDIDATES = 100  # Comparing a typo with one candidate takes up to 0.25 ms.
+
+
+class Problem(Struct, frozen=True):
+    """A violation and its location. `line` starts at 1, and is None for data that was not parsed from text."""
+
+    file: str
+    path: str
+    line: int | None
+    found: str
+    """A short description of the invalid value."""
+    violation: Violation
+    suggestion: str | None = None
+
+    @property
+    def message(self) -> str:
+        """The problem as a sentence, without its location."""
+        return format_problem(self.found, self.violation, self.suggestion)
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the problem as plain data: the code and facts of its violation, its location, and its message."""
+        facts: dict[str, Any] = to_builtins(self.violation)
+        facts.pop("requirement", None)  # It is part of `expected`.
+        if isinstance(self.violation, ChoiceViolation):
+            facts["choices"] = [
+                _escape_unprintable(choice) for choice in self.violation.choices[:_MAX_REPORTED_CHOICES]
+            ]
+        return {
+            **facts,
+            "file": self.file,
+            "path": self.path,
+            "line": self.line,
+            "found": self.found,
+            "expected": format_expectation(self.violation),
+            "suggestion": self.suggestion,
+            "message": self.message,
+        }
+
+    def __str__(self) -> str:
+        location = self.file if self.line is None else f"{self.file}:{self.line}"
+        return f"{location}: {self.path}: {self.message}"
+
+
+class ExpressionError(Exception):
+    """An expression cannot be evaluated. The arguments are those of `Problems.add`."""
+
+    def __init__(self, actual: str, violation: Violation, *, word: str = "") -> None:
+        super().__init__(format_problem(actual, violation))
+        self.found = actual
+        self.violation = violation
+        self.word = word
+
+
+class Origin(Struct, frozen=True):
+    """The source of a document, which is needed to report the location of a problem."""
+
+    file: str
+    lines: Mapping[Path, int] | None = None
+    """The line on which each value starts, or None if the document was not parsed from text."""
+    unreadable_paths: Set[Path] = frozenset()
+    """The values that could not be read. Each has been reported once, and further problems inside it are suppressed."""
+
+    def line(self, path: Path) -> int | None:
+        """Return the line of a value or of its nearest ancestor, or None if the document was not parsed from text."""
+        if self.lines is None:
+            return None
+        for end in range(len(path), -1, -1):
+            if path[:end] in self.lines:
+                return self.lines[path[:end]]
+        return 1
+
+    def is_unreadable(self, path: Path) -> bool:
+        """Return whether the value or one of its ancestors could not be read."""
+        return bool(self.unreadable_paths) and any(path[:end] in self.unreadable_paths for end in range(len(path) + 1))
+
+
+class Problems(Struct):
+    """A collection of problems, without duplicates and in the order of their discovery."""
+
+    recorded: list[Problem] = field(default_factory=list)
+    _recorded_set: set[Problem] = field(default_factory=set)
+
+    def add(self, origin: Origin, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+        """Record a problem, unless it is already recorded or lies in a value that could not be read.
+
+        Args:
+            origin: The document.
+            path: The place of the invalid value.
+            actual: A short description of that value.
+            violation: The rule that it breaks.
+            word: The word as written, for which the most similar of the violation's choices is suggested.
+        """
+        if origin.is_unreadable(path):
+            return
+        # A file of nothing but typos must not take seconds to refuse, and only its first problems are reported.
+        worth_suggesting = word and len(self.recorded) < 4 * limits.MAX_PROBLEMS_SHOWN
+        suggestion = _suggest_correction(word, violation) if worth_suggesting else None
+        problem = Problem(
+            _escape_unprintable(origin.file),
+            _escape_unprintable(format_path(path)),
+            origin.line(path),
+            _escape_unprintable(actual),
+            violation,
+            suggestion,
+        )
+        if problem not in self._recorded_set:  # Two faults of a scenario may both reject the same parameter.
+            self._recorded_set.add(problem)
+            self.recorded.append(problem)
+
+    def raise_if_any(self) -> None:
+        """Raise `InvalidDocument` if any problem has been recorded."""
+        if self.recorded:
+            raise invalid_document_error(self.recorded)
+
+
+def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
+    """Return an error that lists the problems by file and line. `details["problems"]` has them as dicts."""
+    files = list(dict.fromkeys(problem.file for problem in problems))
+    ordered = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
+    lines = [f"  {problem}" for problem in ordered[: limits.MAX_PROBLEMS_SHOWN]]
+    if len(ordered) > len(lines):
+        lines.append(f"  … and {len(ordered) - len(lines)} more")
+    return InvalidDocument(
+        str(ordered[0]) if len(ordered) == 1 else "\n".join([f"{len(ordered)} problems in {', '.join(files)}", *lines]),
+        details={
+            "problems": [problem.to_dict() for problem in ordered[: limits.MAX_PROBLEMS_SHOWN]],
+            "count": len(ordered),
+        },
+    )
+
+
+def format_path(path: Path) -> str:
+    """Format a path as in `spec.steps[1].durationSeconds`."""
+    text = ""
+    for segment in path:
+        if isinstance(segment, int):
+            text += f"[{segment}]"
+        elif segment.replace("_", "a").replace("-", "a").isalnum() and len(segment) <= _MAX_VALUE_CHARS:
+            text += f".{segment}" if text else segment
+        else:
+            text += f"[{_truncate(json.dumps(segment, ensure_ascii=False))}]"
+    return text or ROOT_PATH_TEXT
+
+
+def format_value(value: object) -> str:
+    """Describe a value in a few words, for an error message."""
+    if value is None:
+        return "nothing (null)"
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, str):
+        return f"the text {quote_name(value)}" if value else "an empty text"
+    if isinstance(value, float) and not math.isfinite(value):
+        return "no finite number (" + ("nan" if math.isnan(value) else "infinity") + ")"
+    if isinstance(value, int | float):
+        return _format_number(value)
+    if isinstance(value, Mapping):
+        return "a mapping" if value else "an empty mapping"
+    if isinstance(value, Sequence):
+        return f"a list of {len(value)}" if value else "an empty list"
+    return f"a {type(value).__name__}"
+
+
+def quote_name(name: object) -> str:
+    """Return a name in quotes, shortened for a message. Other values are described by `format_value`."""
+    if isinstance(name, str) and name:
+        return _truncate(json.dumps(name, ensure_ascii=False))
+    return format_value(name)
+
+
+def find_null_paths(value: object, path: Path) -> Iterator[Path]:
+    """Yield the path of every null within a value, which is itself located at `path`."""
+    if value is None:
+        yield path
+    elif isinstance(value, Mapping | list):
+        children = value.items() if isinstance(value, Mapping) else enumerate(value)
+        for key, child in children:
+            yield from find_null_paths(child, (*path, key))
+
+
+def closest_match(word: str, candidates: Iterable[str]) -> str | None:
+    """Return the candidate of which `word` is probably a misspelling, or None.
+
+    Case, hyphens and underscores are ignored. Only the first `_MAX_SPELLING_CANDIDATES` are compared by similarity.
+    """
+    if len(word) > 2 * limits.MAX_NAME_LENGTH:
+        return None
+    candidates = list(candidates)
+    by_normalized = {_normalize_word(candidate): candidate for candidate in candidates}
+    if _normalize_word(word) in by_normalized:
+        return by_normalized[_normalize_word(word)]
+    import difflib  # Imported lazily, so that commands start faster.
+
+    matches = difflib.get_close_matches(
+        _normalize_word(word), list(by_normalized)[:_MAX_SPELLING_CANDIDATES], n=1, cutoff=0.6
+    )
+    return by_normalized[matches[0]] if matches else None
+
+
+def spelling_hint(word: str, valid_words: Iterable[str]) -> DidYouMean | ValidChoices:
+    """Return the hint for an unknown word: the valid word that resembles it, or else all valid words."""
+    candidates = tuple(valid_words)
+    suggestion = closest_match(word, candidates)
+    return DidYouMean(word, (suggestion,)) if suggestion else ValidChoices(candidates)
+
+
+def _suggest_correction(word: str, violation: Violation) -> str | None:
+    if not isinstance(violation, ChoiceViolation):
+        return None
+    if len(violation.choices) == 1 and not violation.requirement:
+        return None  # The expectation is that one word already.
+    return closest_match(word, violation.choices)
+
+
+def _normalize_word(word: str) -> str:
+    return word.lower().replace("_", "").replace("-", "")
+
+
+def _format_number(value: float) -> str:
+    if isinstance(value, int) and value.bit_length() > 126:
+        return f"a number of more than {37} digits"
+    return repr(value)
+
+
+def _escape_unprintable(text: str) -> str:
+    """Escape all characters that could disturb a terminal or cannot be encoded as UTF-8."""
+    return "".join(
+        char if char.isprintable() else char.encode("unicode_escape", "surrogatepass").decode() for char in text
+    )
+
+
+def _truncate(text: str) -> str:
+    return text if len(text) <= _MAX_VALUE_CHARS else text[: _MAX_VALUE_CHARS - 1] + "…"

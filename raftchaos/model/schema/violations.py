@@ -1,0 +1,118 @@
+"""The ways in which a value in a document can be invalid.
+
+A validator returns a `Violation`, or None if the value is valid. Each class has a stable code and the facts that a
+program can use. `raftchaos.model.schema.errors` adds the file, path and line, and `raftchaos.model.schema.error_text` the words.
+
+A rule that only one field has, such as "delayMs above 0 beside reorderPercent", is described where it is checked, as
+the violation's `requirement`: a noun phrase that completes "expected ...". No code reads a requirement.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+Comparison = Literal["above", "atLeast", "below", "atMost"]
+
+
+class Violation(Struct, frozen=True, tag_field="code", omit_defaults=True):
+    """Base class of all violations. The tag of a subclass is its code."""
+
+    @property
+    def code(self) -> str:
+        """The stable name of this kind of violation."""
+        return str(self.__struct_config__.tag)
+
+
+class RuleViolation(Violation, frozen=True):
+    """Base class of the violations whose rule is described in words."""
+
+    requirement: str
+
+
+class InvalidSyntax(RuleViolation, frozen=True, tag="invalid-syntax"):
+    """The text is not in the subset of YAML that documents use."""
+
+
+class UnsupportedFormat(RuleViolation, frozen=True, tag="unsupported-format"):
+    """The document belongs to another tool, and raftchaos cannot import it."""
+
+
+class InvalidExpression(RuleViolation, frozen=True, tag="invalid-expression"):
+    """An expression cannot be parsed or evaluated."""
+
+
+class MissingField(RuleViolation, frozen=True, tag="missing-field"):
+    """A required field or value is absent."""
+
+
+class WrongType(RuleViolation, frozen=True, tag="wrong-type"):
+    """The value has another type than its field."""
+
+
+class InvalidValue(RuleViolation, frozen=True, tag="invalid-value"):
+    """The value has the right type, but breaks a rule of its field."""
+
+
+class FieldConflict(RuleViolation, frozen=True, tag="conflict"):
+    """Values that are valid on their own do not go together."""
+
+
+class DuplicateName(RuleViolation, frozen=True, tag="duplicate"):
+    """A name that must be unique is already in use."""
+
+
+class SizeLimitExceeded(RuleViolation, frozen=True, tag="too-large"):
+    """The document, or a part of it, exceeds a limit of raftchaos."""
+
+
+class ForbiddenByPolicy(RuleViolation, frozen=True, tag="forbidden"):
+    """The document is valid, but the settings of the Kubernetes operator forbid it."""
+
+
+class ExclusiveFields(Violation, frozen=True, tag="mutually-exclusive"):
+    """Two fields are given of which at most one may be."""
+
+    fields: tuple[str, str]
+
+
+class OutOfRange(Violation, frozen=True, tag="out-of-range"):
+    """A number is on the wrong side of `limit`. `comparison` names the valid side."""
+
+    comparison: Comparison
+    limit: float
+
+
+class WrongLength(Violation, frozen=True, tag="wrong-length"):
+    """A text, list or mapping is too short or too long. `comparison` names the valid side of `limit`."""
+
+    comparison: Literal["atLeast", "atMost"]
+    limit: int
+    unit: Literal["characters", "entries"]
+
+
+class NoMatchingForm(Violation, frozen=True, tag="no-matching-form"):
+    """The field accepts several forms, and the value violates each of them."""
+
+    alternatives: tuple[Violation, ...]
+
+
+class ChoiceViolation(Violation, frozen=True):
+    """Base class of the violations in which a word is not among `choices`."""
+
+    choices: tuple[str, ...]
+    requirement: str = ""
+    """A description of the choices, if their list is empty or does not explain itself."""
+
+
+class UnknownField(ChoiceViolation, frozen=True, tag="unknown-field"):
+    """A mapping has a field that its type does not declare."""
+
+
+class NotAChoice(ChoiceViolation, frozen=True, tag="not-a-choice"):
+    """The value is not one of the fixed words that its field accepts."""
+
+
+class UnknownReference(ChoiceViolation, frozen=True, tag="unknown-reference"):
+    """The value names a fault, scenario, probe, variable or similar thing that does not exist."""

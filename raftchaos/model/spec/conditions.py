@@ -1,0 +1,46 @@
+"""Evaluation of a step's `when` condition, from what is known at the time the step is planned."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from raftchaos.model.schema.errors import ExpressionError, format_value
+from raftchaos.model.schema.violations import WrongType
+from raftchaos.model.state.evaluation import StoredProbeSummary
+
+
+class EarlierStep(NamedTuple):
+    """The outcome of an earlier step, as conditions see it."""
+
+    name: str
+    status: str
+    """`succeeded`, `failed` or `skipped`."""
+    touched: int
+    """The number of times that its faults took effect, summed over all nodes."""
+
+
+def _probe_variables(probe: StoredProbeSummary) -> dict[str, float]:
+    counts: dict[str, float] = {"asked": probe.asked, "bad": probe.bad, "unknown": probe.unknown}
+    return counts if probe.found is None else {**counts, "found": probe.found}
+
+
+def evaluate_condition(
+    expression: str, variables: Mapping[str, Any], steps: Iterable[EarlierStep], probes: Iterable[StoredProbeSummary]
+) -> bool:
+    """Evaluate a condition, which can refer to the experiment's variables, to `steps` and to `probes`.
+
+    Raises:
+        ExpressionError: The expression cannot be evaluated, or its value is not a boolean.
+    """
+    from raftchaos.model.schema.expressions import evaluate
+
+    scope = {
+        **variables,
+        "steps": {step.name: {"status": step.status, "touched": step.touched} for step in steps},
+        "probes": {probe.name: _probe_variables(probe) for probe in probes},
+    }
+    value = evaluate(expression, scope)
+    if not isinstance(value, bool):
+        raise ExpressionError(format_value(value), WrongType("true or false"))
+    return value

@@ -1,0 +1,119 @@
+"""The fields `ramp` and `search`, which expand one step into a series of steps with increasing fault strength.
+
+The *strength* is the value of one fault parameter, such as `latencyMs`. The values form a geometric sequence. A ramp
+runs all of them in order, while a search bisects them to find the breaking point.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, NamedTuple
+
+from msgspec import Meta, field
+
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.validator import ignore_problem, parse_model
+from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.model.validation.faults import ScenarioTable, ValidationContext, resolve_step_faults
+
+_STAGE_RATIO: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
+_MAX_STAGES: Final = 24  # A search runs at most ten of them.
+
+_Strength = Annotated[float, Meta(gt=0)]
+
+
+class StrengthSearch(SpecModel):
+    """A search for the breaking point, which raises the strength in stages and then bisects the remaining range. A
+    stage ends when the steady state is breached, or after `durationSeconds`. The next one begins once the service has
+    recovered.
+    """
+
+    parameter: Annotated[str, Meta(min_length=1), "Name of the parameter that changes, such as latencyMs."]
+    from_: Annotated[_Strength, "Its weakest value, above 0."] = field(name="from")
+    to: Annotated[_Strength, "Its strongest value, above 0; less than `from` if less is stronger."]
+
+    def validate(self) -> Violation | None:
+        if self.from_ == self.to:
+            return FieldConflict("from and to that differ")
+        return super().validate()
+
+    @property
+    def stage_count(self) -> int:
+        """The number of strengths that is needed for a factor of about `_STAGE_RATIO` between neighbors."""
+        return min(_MAX_STAGES, 1 + math.ceil(abs(math.log(self.to / self.from_)) / math.log(_STAGE_RATIO)))
+
+    def values(self) -> list[float]:
+        """Return the strengths as a geometric sequence, weakest first, rounded to three significant digits."""
+        last_index = self.stage_count - 1
+        exact = [self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)]
+        use_integers = (
+            self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last_index
+        )
+        rounded = [float(f"{value:.3g}") for value in exact]
+        return list(
+            dict.fromkeys(int(value) if use_integers else value for value in [self.from_, *rounded[1:-1], self.to])
+        )
+
+
+class Ramp(StrengthSearch):
+    """A step that is repeated with increasing strength. A breach of the steady state ends the task as usual."""
+
+    steps: Annotated[
+        int,
+        Meta(ge=2, le=_MAX_STAGES),
+        "How many values, each stronger than the last by the same factor, 2 to 24; default 5.",
+    ] = 5
+
+    @property
+    def stage_count(self) -> int:
+        """The number of strengths."""
+        return self.steps
+
+
+class StepVariant(NamedTuple):
+    """The faults of a step at one strength. `value` is None if the step has neither a ramp nor a search."""
+
+    faults: tuple[ResolvedFault, ...]
+    value: float | None
+
+
+def expand_step(
+    context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
+) -> list[StepVariant] | None:
+    """Return a variant of a raw step for each of its strengths, or report the first problem and return None."""
+    series = _parse_search_or_ramp(step)
+    parameters = step.get("parameters", {})
+    # `resolve_step_faults` rejects parameters that are no mapping.
+    if series is None or not isinstance(parameters, Mapping):
+        faults = resolve_step_faults(context, step, scenarios)
+        return None if faults is None else [StepVariant(faults, None)]
+    if series.parameter in parameters:
+        actual = f"{series.parameter}, which grows from {series.from_:g} to {series.to:g}"
+        context.problems.add(
+            context.origin,
+            (*context.path, "parameters", series.parameter),
+            actual,
+            FieldConflict("no value of its own"),
+        )
+        return None
+    variants: list[StepVariant] = []
+    for value in series.values():
+        faults = resolve_step_faults(
+            context, {**step, "parameters": {**parameters, series.parameter: value}}, scenarios
+        )
+        if faults is None:
+            return None
+        variants.append(StepVariant(faults, value))
+    return variants
+
+
+def _parse_search_or_ramp(step: Mapping[str, Any]) -> StrengthSearch | None:
+    """Return the `search` or `ramp` of a raw step. Return None if it has none, or one that structural validation
+    rejects.
+    """
+    for name, model_class in (("search", StrengthSearch), ("ramp", Ramp)):
+        if step.get(name) is not None:
+            return parse_model(model_class, step[name], ignore_problem)
+    return None

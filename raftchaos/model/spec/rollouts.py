@@ -1,0 +1,57 @@
+"""The `rollout` of an experiment, which repeats its steps on a growing number of nodes."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.schema.base import ErrorMessage, SpecModel
+from raftchaos.model.schema.values import Delay, Label, NodeCount
+from raftchaos.model.schema.violations import InvalidValue, Violation
+from raftchaos.model.state.resolved import ResolvedRollout, TargetRule
+
+_DEFAULT_HOLD_SECONDS: Final = 60.0
+
+_StageSize = Annotated[
+    NodeCount | Annotated[str, Meta(pattern=r"^([1-9][0-9]?|100)%$")],
+    ErrorMessage("a number of nodes, or a percentage such as 10%"),
+    "A number of nodes, or a percentage of the targets such as 10%.",
+]
+
+
+class Rollout(SpecModel):
+    """A staged rollout: the steps run on a few targets first, and then on more as long as the steady state holds."""
+
+    stages: Annotated[
+        list[_StageSize],
+        Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES),
+        "How many targets each stage has, growing: numbers, or percentages such as 10%, rounded up. The targets of "
+        "a stage are among those of the next one; a stage that adds none is left out.",
+    ]
+    hold_seconds: Annotated[
+        Delay,
+        "How long the steady state must continue to hold after the last fault of a stage before the next one begins, "
+        "in seconds; default 60.",
+    ] = _DEFAULT_HOLD_SECONDS
+    group_by: Annotated[
+        Label | None, "A label that all targets have, such as zone: those of one group join before those of the next."
+    ] = None
+
+    def validate(self) -> Violation | None:
+        # Counts and percentages cannot be compared with each other, so each kind must grow on its own.
+        for size_type in (int, str):
+            sizes = [int(str(size).rstrip("%")) for size in self.stages if isinstance(size, size_type)]
+            if any(earlier >= later for earlier, later in pairwise(sizes)):
+                return InvalidValue("stages that grow")
+        return super().validate()
+
+    def resolve(self) -> ResolvedRollout:
+        """Return the rollout in the form that the replicated log stores."""
+        stages = (
+            TargetRule(count=size) if isinstance(size, int) else TargetRule(percent=int(size.rstrip("%")))
+            for size in self.stages
+        )
+        return ResolvedRollout(tuple(stages), self.hold_seconds, self.group_by or "")

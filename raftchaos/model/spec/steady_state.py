@@ -1,0 +1,102 @@
+"""The `steadyState` of an experiment: the probes that define when the service is healthy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import Meta, field
+
+from raftchaos import limits
+from raftchaos.model.probes import ProbeName
+from raftchaos.model.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel
+from raftchaos.model.schema.values import Label, Name, StepName
+from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.model.state.resolved import DEFAULT_HICCUP_SECONDS, SourcePolicy, TargetRule
+
+_HICCUP_KEY: Final = "hiccupSeconds"
+_Threshold = Annotated[int, Meta(ge=1, le=100)]
+
+
+class SourceNodeSelection(SpecModel):
+    """The nodes that run a probe or send a load, selected by names or by labels."""
+
+    names: Annotated[
+        Annotated[list[Name], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_NODES)] | None, "Names of nodes."
+    ] = None
+    selector: Annotated[
+        Annotated[dict[Label, Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
+        "Labels that a node must have, all of them.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if (self.names is None) == (self.selector is None):
+            return FieldConflict("names or selector")
+        return super().validate()
+
+
+SourceNodes = Annotated[
+    Literal["one", "targets"] | SourceNodeSelection,
+    ErrorMessage("one, targets, {names: [...]} or {selector: {...}}"),
+]
+"""The type of the field `from`, which says where a probe or load runs."""
+
+
+def resolve_source_nodes(nodes: Literal["one", "targets"] | SourceNodeSelection) -> SourcePolicy | TargetRule:
+    """Return the value of a `from` field in its resolved form."""
+    if isinstance(nodes, SourceNodeSelection):
+        return TargetRule(tuple(nodes.names or ()), dict(nodes.selector or {}))
+    return SourcePolicy(nodes)
+
+
+def hoist_hiccup_seconds(probe: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Move `hiccupSeconds` from the `parameters` of a raw probe to its top level. Documents may use either place."""
+    parameters = probe.get("parameters")
+    if not isinstance(parameters, Mapping) or _HICCUP_KEY not in parameters or _HICCUP_KEY in probe:
+        return probe
+    remaining = {name: value for name, value in parameters.items() if name != _HICCUP_KEY}
+    return {**probe, "parameters": remaining, _HICCUP_KEY: parameters[_HICCUP_KEY]}
+
+
+class Probe(SpecModel):
+    """A repeated check of the service. The probe's type determines the fields of `parameters` and `expect`."""
+
+    name: Annotated[StepName, "Name of the probe, unique in the orchestration."]
+    type: Annotated[ProbeName, "Type of the probe, see below."]
+    parameters: Annotated[dict[str, Any], "Parameters of this type of probe."] = {}
+    expect: Annotated[dict[str, Any], "The expected result, by type of probe."] = {}
+    during: Annotated[
+        list[Literal["before", "chaos", "after"]],
+        Meta(min_length=1),
+        UNIQUE_ITEMS,
+        "When it must hold: before the first fault, while the steps run (chaos), after them; default all three.",
+    ] = field(default_factory=lambda: ["before", "chaos", "after"])
+    from_: Annotated[
+        SourceNodes,
+        "Which nodes run the probe: one (the default; another takes over if it is lost), targets, {names} or "
+        "{selector}.",
+    ] = field(default="one", name="from")
+    interval_seconds: Annotated[
+        float, Meta(ge=0.1, le=3600), "How often the probe runs, in seconds, 0.1 to 3600; default 1."
+    ] = 1.0
+    timeout_seconds: Annotated[
+        float, Meta(gt=0, le=60), "How long to wait for a response, in seconds, above 0, at most 60; default 1."
+    ] = 1.0
+    hiccup_seconds: Annotated[
+        int,
+        Meta(ge=0, le=600),
+        "How long a burst of failures is tolerated, in seconds, 0 to 600; default 5. With less, a breach is found "
+        "sooner, and more tasks are aborted although their service is healthy.",
+    ] = DEFAULT_HICCUP_SECONDS
+    failure_threshold: Annotated[
+        _Threshold,
+        "How many bad or missing results in a row end a step early because the service is broken, 1 to 100; default 3.",
+    ] = 3
+    success_threshold: Annotated[
+        _Threshold, "Minimum number of good results in a row for the service to count as healthy, 1 to 100; default 1."
+    ] = 1
+
+    @classmethod
+    def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Accept `hiccupSeconds` among the `parameters`, too."""
+        return hoist_hiccup_seconds(data)

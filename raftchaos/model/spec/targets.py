@@ -1,0 +1,158 @@
+"""The targets of an experiment: nodes of the cluster, or Kubernetes pods."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.schema.base import UNIQUE_ITEMS, Constraint, Shorthand, SpecModel
+from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE
+from raftchaos.model.schema.values import Label, Name, NodeCount, PodName, WholePercent
+from raftchaos.model.schema.violations import ExclusiveFields, MissingField, Violation
+from raftchaos.model.state.resolved import PodRule, TargetRule
+
+
+class TargetNodes(SpecModel):
+    """The nodes to target: by `names`, by `selector`, or all active ones. `count` or `percent` picks a subset."""
+
+    names: Annotated[
+        Annotated[list[Name], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_NODES)] | None, "Names of nodes."
+    ] = None
+    selector: Annotated[
+        Annotated[dict[Label, Label], Meta(max_length=limits.MAX_LABELS)] | None,
+        "Labels that a node must have, all of them.",
+    ] = None
+    count: Annotated[NodeCount | None, "This many of these nodes; in the mode peerToPeer, how many take each step."] = (
+        None
+    )
+    percent: Annotated[WholePercent | None, "Percentage of these nodes, 1 to 100, rounded up, at least one node."] = (
+        None
+    )
+    on_no_targets: Annotated[
+        Literal["fail", "skip"], "What to do if no node matches: fail the task (the default), or skip it."
+    ] = "fail"
+
+    def validate(self) -> Violation | None:
+        if self.names is not None and self.selector is not None:
+            return ExclusiveFields(("names", "selector"))
+        if self.count is not None and self.percent is not None:
+            return ExclusiveFields(("count", "percent"))
+        return super().validate()
+
+    def to_rule(self) -> TargetRule:
+        """Return the selection in its resolved form."""
+        return TargetRule(tuple(self.names or ()), dict(self.selector or {}), self.count, self.percent)
+
+
+POD_TARGET_FIELDS: Final = ("targetPods", "targetServices")
+"""The fields that select pods, both in a spec and in a step."""
+
+_Namespace = Annotated[
+    Name,
+    Constraint(lambda name: name != FORBIDDEN_NAMESPACE, f"another namespace: {FORBIDDEN_NAMESPACE} is never touched"),
+]
+
+
+def _reject_deployment_selector(selector: Any) -> Any:
+    # This is the syntax of a Deployment's selector.
+    if isinstance(selector, Mapping) and selector.keys() & {"matchLabels", "matchExpressions"}:
+        raise ValueError("the labels themselves, such as {app: web}")
+    return selector
+
+
+_Selector = Annotated[dict[Label, Label], Meta(max_length=limits.MAX_LABELS), Shorthand(_reject_deployment_selector)]
+
+
+class PodSelection(SpecModel):
+    """The fields that select pods, and a container and port within them."""
+
+    selector: Annotated[
+        _Selector,
+        "Labels that a pod must have, all of them; if omitted, all pods of `namespace`.",
+    ] = {}
+    namespace: Annotated[_Namespace | None, "Their namespace; if omitted, that of the document, or `default`."] = None
+    node_selector: Annotated[
+        dict[Label, Label],
+        Meta(max_length=limits.MAX_LABELS),
+        "Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone or "
+        "kubernetes.io/hostname; if omitted, on any node.",
+    ] = {}
+    count: Annotated[
+        Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None, "How many of these pods; if omitted, one."
+    ] = None
+    percent: Annotated[WholePercent | None, "Percentage of these pods, 1 to 100, rounded up, at least one pod."] = None
+    container: Annotated[
+        Name | None, "The container in which process faults and resource loads are injected; if omitted, the first."
+    ] = None
+
+    port: Annotated[
+        Annotated[int, Meta(ge=1, le=65_535)] | None,
+        "The TCP port that proxy faults affect, such as latency or http_error; if omitted, those that the service "
+        "or the containers name.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if self.count is not None and self.percent is not None:
+            return ExclusiveFields(("count", "percent"))
+        return super().validate()
+
+    def to_rule(self, namespace: str) -> PodRule:
+        """Return the selection in its resolved form. The document's `namespace` applies unless the selection has its
+        own.
+        """
+        effective_namespace = self.namespace or namespace
+        return PodRule(
+            effective_namespace,
+            dict(self.selector),
+            node_selector=dict(self.node_selector),
+            count=self.count,
+            percent=self.percent,
+            container=self.container or "",
+            port=self.port or 0,
+        )
+
+
+class TargetPods(PodSelection):
+    """Kubernetes pods, selected by labels or names. A pod is eligible only if it or its namespace has the annotation
+    `raftchaos.io/chaos: enabled`.
+    """
+
+    names: Annotated[
+        Annotated[list[PodName], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_STEP_PODS)] | None,
+        "Instead of `selector`: names of pods, such as database-0 of a StatefulSet; all of them, unless `count` or "
+        "`percent` says fewer.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if self.names is not None and self.selector:
+            return ExclusiveFields(("names", "selector"))
+        if self.names is None and not self.selector and self.namespace is None:
+            return MissingField("names, selector or namespace")
+        return super().validate()
+
+    def to_rule(self, namespace: str) -> PodRule:
+        """Return the selection in its resolved form, including the pod names."""
+        return replace(super().to_rule(namespace), names=tuple(self.names or ()))
+
+
+class TargetService(PodSelection):
+    """The pods behind a Kubernetes service."""
+
+    name: Annotated[Name, "Name of the service."]
+    selector: Annotated[
+        _Selector,
+        "Labels that a pod must have, in addition to the service's selector.",
+    ] = {}
+
+    def to_rule(self, namespace: str) -> PodRule:
+        """Return the selection in its resolved form, including the service's name."""
+        return replace(super().to_rule(namespace), service=self.name)
+
+
+def validate_pod_targets(pods: TargetPods | None, services: list[TargetService]) -> Violation | None:
+    """Check that targets are given as pods or as services, but not as both."""
+    return ExclusiveFields(("targetPods", "targetServices")) if pods is not None and services else None

@@ -1,0 +1,209 @@
+"""The `variables` of an experiment, and the substitution of `{{ expression }}` in its other fields.
+
+The user who runs a file can override its variables. Environment variables are read only on that user's machine. The
+peer that receives the document substitutes all expressions before it validates anything else, so the replicated log
+contains only values.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.schema.errors import ExpressionError, Origin, Path, Problems
+from raftchaos.model.schema.violations import (
+    InvalidExpression,
+    InvalidValue,
+    MissingField,
+    SizeLimitExceeded,
+    Violation,
+)
+
+FROM_ENVIRONMENT_KEY: Final = "fromEnvironment"
+"""The key of a variable that is read from the user's environment, as in `{fromEnvironment: REGION, default: eu-1}`."""
+VARIABLE_RULE: Final = "letters, digits and _, not starting with a digit, and not a keyword of expressions"
+
+MAX_EXPRESSION_CHARS_SHOWN: Final = 60
+_RESERVED_WORDS: Final = "and|or|not|in|is|if|else|[Tt]rue|[Ff]alse|[Nn]one|self|steps|probes"
+_NAME_PATTERN: Final = rf"(?!({_RESERVED_WORDS})$)[A-Za-z_][A-Za-z0-9_]{{0,62}}"
+
+
+class VariableOverrides(NamedTuple):
+    """The values that a user supplies for the variables of a file."""
+
+    settings: Mapping[str, Any] = {}
+    """Values by variable name, which take precedence over the file.
+
+    A string is converted to the type that the variable has in the file: `1.30` remains a string if the file has a
+    string, and becomes a number if the file has a number.
+    """
+    environment: Mapping[str, str] = {}
+    """The user's environment variables."""
+
+
+def is_variable_name(name: str) -> bool:
+    """Return whether a name is valid for a variable."""
+    return re.fullmatch(_NAME_PATTERN, name) is not None
+
+
+def validate_has_value(value: Any) -> Violation | None:
+    """Check that a variable has been given its value."""
+    if value is None:
+        return MissingField("a value, here or with --set NAME=VALUE")
+    if not isinstance(value, Mapping) or FROM_ENVIRONMENT_KEY not in value:
+        return None
+    if not _is_environment_reference(value):
+        return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
+    # `apply_overrides` would have replaced this by the environment's value or the default.
+    if "default" in value:
+        return InvalidValue("a plain value: only `raftchaos run` reads an environment")
+    return MissingField("a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`")
+
+
+def apply_overrides(data: Any, overrides: VariableOverrides) -> Any:
+    """Return a document in which the variables are replaced by the user's settings and environment."""
+    spec = data.get("spec") if isinstance(data, Mapping) else None
+    if not isinstance(spec, Mapping) or not isinstance(variables := spec.get("variables"), Mapping):
+        return data
+    values = {
+        name: _coerce_override(overrides.settings[name], value)
+        if name in overrides.settings
+        else _resolve_from_environment(value, overrides.environment)
+        for name, value in variables.items()
+    }
+    return {**data, "spec": {**spec, "variables": values}}
+
+
+def _coerce_override(override: Any, file_value: Any) -> Any:
+    """Convert an override that was typed as a string, guided by the variable's value in the file.
+
+    Unless the file has a string, the override is parsed as JSON if possible. A number that would not keep its spelling,
+    such as `1.30`, is converted only if the file has a number.
+    """
+    file_value = file_value.get("default") if _is_environment_reference(file_value) else file_value
+    if not isinstance(override, str) or isinstance(file_value, str):
+        return override
+    try:
+        parsed = json.loads(override)
+    except ValueError:
+        return override
+    loses_spelling = isinstance(parsed, int | float) and json.dumps(parsed) != override
+    return override if loses_spelling and not isinstance(file_value, int | float) else parsed
+
+
+def _resolve_from_environment(value: Any, environment: Mapping[str, str]) -> Any:
+    return (
+        environment.get(value[FROM_ENVIRONMENT_KEY], value.get("default", value))
+        if _is_environment_reference(value)
+        else value
+    )
+
+
+def _is_environment_reference(value: Any) -> bool:
+    """Return whether a variable's value is a well-formed `{fromEnvironment: NAME}`, with or without a default."""
+    has_valid_keys = isinstance(value, Mapping) and {FROM_ENVIRONMENT_KEY} <= value.keys() <= {
+        FROM_ENVIRONMENT_KEY,
+        "default",
+    }
+    return has_valid_keys and isinstance(value[FROM_ENVIRONMENT_KEY], str)
+
+
+def render_document(
+    data: Mapping[str, Any], origin: Origin, problems: Problems, prefix: Path
+) -> tuple[dict[str, Any], Origin]:
+    """Substitute all expressions in the `spec` of a document.
+
+    Returns:
+        The new document, and its origin. The origin marks values whose expression failed as unreadable, which
+        suppresses follow-up errors.
+    """
+    spec = data.get("spec")
+    if not isinstance(spec, Mapping):
+        return dict(data), origin
+    variables = spec.get("variables")
+    renderer = _Renderer(origin, problems, variables if isinstance(variables, Mapping) else {})
+    path = (*prefix, "spec")
+    rendered_spec = {
+        key: value if key == "variables" else renderer.render(value, (*path, key)) for key, value in spec.items()
+    }
+    return {**data, "spec": rendered_spec}, replace(
+        origin, unreadable_paths=origin.unreadable_paths | renderer.unreadable_paths
+    )
+
+
+class _Renderer(Struct):
+    """The state of the substitution in one document, with limits on the number and size of its expressions."""
+
+    origin: Origin
+    problems: Problems
+    variables: Mapping[str, Any]
+    unreadable_paths: set[Path] = field(default_factory=set)
+    _results: dict[str, Any] = field(default_factory=dict)
+    """The value or error of each expression that has been evaluated."""
+    _output_size: int = 0
+
+    def render(self, value: Any, path: Path) -> Any:
+        """Return a value with the expressions substituted at any depth."""
+        if isinstance(value, str):
+            return self._render_string(value, path) if "{{" in value else value
+        if isinstance(value, Mapping):
+            return {key: self.render(child, (*path, key)) for key, child in value.items()}
+        if isinstance(value, list):
+            return [self.render(child, (*path, index)) for index, child in enumerate(value)]
+        return value
+
+    def _render_string(self, text: str, path: Path) -> Any:
+        """Substitute the expressions in a string. If it is exactly one expression, the value keeps its type."""
+        prefix, *segments = text.split("{{")
+        parts = [prefix]
+        for segment in segments:
+            expression, closed, suffix = segment.partition("}}")
+            try:
+                if not closed:
+                    raise ExpressionError(
+                        "{{ without }}", InvalidExpression("{{ name }}; a text with {{ in it can be a variable")
+                    )
+                value = self._evaluate(expression.strip())
+            except ExpressionError as error:
+                actual = (
+                    f"{{{{ {expression.strip()[:MAX_EXPRESSION_CHARS_SHOWN]} }}}}: {error.found}"
+                    if closed
+                    else error.found
+                )
+                self.problems.add(self.origin, path, actual, error.violation, word=error.word)
+                self.unreadable_paths.add(path)
+                return text
+            if not (prefix or suffix) and len(segments) == 1:
+                return value
+            parts += [value if isinstance(value, str) else json.dumps(value, ensure_ascii=False), suffix]
+        return "".join(parts)
+
+    def _evaluate(self, expression: str) -> Any:
+        from raftchaos.model.schema.expressions import evaluate
+
+        if expression not in self._results:
+            if len(self._results) >= limits.MAX_EXPRESSIONS:
+                raise ExpressionError(
+                    f"more than {limits.MAX_EXPRESSIONS} different expressions",
+                    SizeLimitExceeded("fewer in one document"),
+                )
+            try:
+                self._results[expression] = evaluate(expression, self.variables)
+            except ExpressionError as error:
+                self._results[expression] = error
+        value = self._results[expression]
+        if isinstance(value, ExpressionError):
+            raise value
+        if self._output_size <= limits.MAX_DOCUMENT_BYTES:
+            self._output_size += len(str(value))
+        if self._output_size > limits.MAX_DOCUMENT_BYTES:
+            raise ExpressionError(
+                f"more than {limits.MAX_DOCUMENT_BYTES:,} bytes of values", SizeLimitExceeded("a smaller document")
+            )
+        return value

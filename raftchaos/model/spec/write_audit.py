@@ -1,0 +1,113 @@
+"""The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final, Literal
+from urllib.parse import urlsplit
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.probes.base import CONNECTS_TO_URL, is_url
+from raftchaos.model.schema.base import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, SpecModel
+from raftchaos.model.schema.secrets import SECRET_URL
+from raftchaos.model.schema.violations import FieldConflict, MissingField, Violation
+
+RECORD_PLACEHOLDER: Final = "{record}"
+"""The placeholder in a load's requests that is replaced by the name of a record."""
+
+Defect = Literal["lost", "doubled", "outOfOrder"]
+
+_PATH_PATTERNS: Final = {
+    "redis": r"(/\d{0,4})?",
+    "rediss": r"(/\d{0,4})?",
+    "redis+sentinel": r"/[\w.-]{1,128}",
+    "postgresql": r"/[^/]{1,63}",
+    "postgres": r"/[^/]{1,63}",
+    "kafka": r"/[A-Za-z0-9._-]{1,249}",
+}
+"""The URL schemes of the data stores that a load can write to directly, each with the pattern of its path."""
+_ALLOWED_QUERIES: Final = {
+    "postgresql": ("sslmode=disable", "sslmode=require", "sslmode=verify-full"),
+    "kafka": ("acks=1", "acks=all"),
+}
+
+
+def protocol_of(url: str) -> str:
+    """Return a URL's protocol: "http", "redis", "postgresql" or "kafka". Return "" if a load cannot use the URL."""
+    if is_url(url):
+        return "http"
+    scheme, _, rest = url.partition("://")
+    if scheme not in _PATH_PATTERNS or not is_url(f"http://{rest}"):
+        return ""
+    parts = urlsplit(url)
+    protocol = "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
+    if parts.query and parts.query not in _ALLOWED_QUERIES.get(protocol, ()):
+        return ""
+    return protocol if re.fullmatch(_PATH_PATTERNS[scheme], parts.path) else ""
+
+
+LoadUrl = Annotated[
+    str,
+    Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH),
+    Constraint(
+        protocol_of,
+        "a URL, such as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
+        "redis+sentinel://HOST:PORT/NAME, kafka://HOST:PORT/TOPIC or "
+        "postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
+    ),
+    SECRET_URL,
+    CONNECTS_TO_URL,
+]
+
+
+class WriteAuditSpec(SpecModel):
+    """A write audit. Each request writes a numbered record. After the faults, the records are read back and compared
+    with the confirmed writes.
+    """
+
+    read: Annotated[
+        LoadUrl | None,
+        "Where the records are read; if omitted, where they are written. Required for HTTP: with `{record}`, the "
+        "URL is requested for each record, and 404 or 410 means that it is missing; without it, one response "
+        "lists all records. A response must contain the names of its records.",
+    ] = None
+    ordered: Annotated[
+        bool,
+        "For HTTP: the single response lists the records in the order of their writes, so the order can be "
+        "checked; default false. For other stores the order is always checked.",
+    ] = False
+    allow: Annotated[
+        Annotated[list[Defect], UNIQUE_ITEMS, ONE_OR_MORE] | None,
+        "What does not fail the experiment, and is only counted: lost, doubled, outOfOrder; if omitted, none.",
+    ] = None
+    retries: Annotated[
+        int,
+        Meta(ge=0, le=5),
+        "How often a failed write is sent again, as clients do, 0 to 5; default 0. All tries share timeoutSeconds "
+        "equally.",
+    ] = 0
+    settle_seconds: Annotated[
+        float,
+        Meta(ge=0, le=limits.MAX_STEP_DURATION),
+        "How long after the last fault the records are read, in seconds; default 15. A demoted Redis confirms writes "
+        "for 11 s, and loses them only then. With `read`, records that are missing get as long again to show.",
+    ] = 15.0
+
+    def validate_for(self, url: str, request: str) -> Violation | None:
+        """Check that the audit suits a load with this URL. `request` joins the load's URL, body and header values."""
+        protocol = protocol_of(url)
+        if self.read is not None and protocol_of(self.read) != protocol:
+            return FieldConflict(f"ledger.read in the protocol of url, {protocol}")
+        if protocol == "http" and RECORD_PLACEHOLDER not in request:
+            return FieldConflict(
+                f"{RECORD_PLACEHOLDER} in url, headers or body: it stands for the name of the record that is written"
+            )
+        if protocol == "http" and self.read is None:
+            return MissingField("ledger.read: the URL at which the service shows the records")
+        if self.ordered and RECORD_PLACEHOLDER in (self.read or ""):
+            return FieldConflict(
+                f"ledger.ordered only if ledger.read has no {RECORD_PLACEHOLDER}: separate responses have no order"
+            )
+        return None

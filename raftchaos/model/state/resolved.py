@@ -1,0 +1,416 @@
+"""The resolved form of an experiment, in which every name is looked up and every default is filled in.
+
+Users write documents, while the replicated log stores a `ResolvedOrchestration` and the cluster decides from it. It
+refers to no scenarios and contains the complete parameters of each fault, so a peer needs nothing else to run it.
+Values that are out of range are rejected when a record is decoded (see `raftchaos.records.record`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from functools import cached_property
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, field
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.explore.findings import Exploration, FaultSet
+from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.kubelet_probes import KubeletProbe
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
+
+MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
+DEFAULT_RECOVER_WITHIN_SECONDS: Final = 60.0
+DEFAULT_HICCUP_SECONDS: Final = 5
+"""The default length of a burst of failures that a probe tolerates."""
+
+_Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
+_Delay = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
+_Deadline = Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)]
+_Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
+_Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
+
+
+class OnNoTargets(StrEnum):
+    """The policy for a task that matches no node: it fails, or it ends without doing anything."""
+
+    FAIL = "fail"
+    SKIP = "skip"
+
+
+class TargetRule(Record, frozen=True, omit_defaults=True):
+    """A selection of nodes: those in `names`, those with all labels of `selector`, or otherwise all active nodes.
+
+    At most one of `count` and `percent` narrows the selection. A percentage is rounded up, to at least one node. In the
+    mode peerToPeer, `count` is instead the number of nodes that run each step, and None means one.
+    """
+
+    names: tuple[str, ...] = ()
+    selector: Mapping[str, str] = field(default_factory=dict)
+    count: Annotated[int, Meta(ge=1, le=limits.MAX_NODES)] | None = None
+    percent: Annotated[int, Meta(ge=1, le=100)] | None = None
+
+
+class ResolvedRollout(Record, frozen=True, omit_defaults=True):
+    """A rollout: iterations of the steps on a growing subset of the targets."""
+
+    stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES)]
+    """The size of each stage, as a `count` or a `percent`."""
+    hold_seconds: _Delay
+    """The time for which the service must stay healthy after a stage."""
+    group_by: str = ""
+    """The label whose values group the targets that join together. If it is empty, they join in hash order."""
+
+
+class PodRule(Record, frozen=True, omit_defaults=True):
+    """A selection of Kubernetes pods: those in a namespace that match `selector` and belong to `service`, if given.
+
+    `count` or `percent` narrows the selection, as for nodes. Without either, it is one pod, or all of `names`.
+    """
+
+    namespace: str
+    selector: Mapping[str, str] = field(default_factory=dict)
+    service: str = ""
+    names: tuple[str, ...] = ()
+    node_selector: Mapping[str, str] = field(default_factory=dict)
+    """The labels that a pod's Kubernetes node must have."""
+    count: Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None = None
+    percent: Annotated[int, Meta(ge=1, le=100)] | None = None
+    container: str = ""
+    """The container to target, or "" for the pod's first one."""
+    port: Annotated[int, Meta(ge=0, le=65_535)] = 0
+    """The port to target, or 0 for the ports that the service or the pod declares."""
+
+
+class Pod(Record, frozen=True):
+    """A Kubernetes pod that a `PodRule` has selected."""
+
+    namespace: str
+    name: str
+    uid: str
+    """The identifier that distinguishes this pod from an earlier or later one with the same name."""
+    container: str
+    """The container in which processes are looked up."""
+    node: str
+    """The raftchaos node that can reach the pod."""
+    ports: tuple[int, ...] = ()
+    """The TCP ports that proxy faults affect."""
+    probes: tuple[KubeletProbe, ...] = ()
+    """The kubelet's probes of these ports."""
+
+    def __str__(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+class SafetyLimits(Record, frozen=True, omit_defaults=True):
+    """The blast radius: how many nodes and pods may have active faults at the same time. None means no limit.
+
+    `max_percent` refers to the active nodes, and is rounded down to at least one node.
+    """
+
+    max_nodes: Count | None = None
+    max_percent: Annotated[int, Meta(ge=0, le=100)] | None = None
+    max_pods: Count | None = None
+
+
+class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
+    """A fault type from the catalog with its complete parameters, under their camelCase document keys."""
+
+    type: str
+    parameters: Mapping[str, Any]
+    one_shot: bool = False
+    """Whether the fault cannot be reverted. It is recorded here so that the cluster can decide without the catalog."""
+
+    def __post_init__(self) -> None:
+        if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
+            raise ValueError("parameters that are not plain data, or are nested too deeply")
+
+    @cached_property
+    def common(self) -> CommonParameters:
+        """The parameters that can be read without the fault catalog."""
+        return CommonParameters.decode(self.parameters)
+
+
+class StepStage(Record, frozen=True, omit_defaults=True):
+    """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
+
+    of: str
+    """The name of the search."""
+    parameter: str
+    """The name of the fault parameter that the search varies."""
+    value: Finite
+    """The parameter's value in this stage."""
+    drawn: FaultSet = ()
+    """In an exploration, the fault set that this step tries."""
+
+
+class Condition(Record, frozen=True, omit_defaults=True):
+    """The condition under which a step runs.
+
+    Several resolved steps can share a condition. The leader evaluates it once, when it plans the step with the index
+    `of`. The runs of that step record the result, and the other steps follow it.
+    """
+
+    of: Count
+    """The index of the step at which the expression is evaluated."""
+    expression: str
+    holds: bool = True
+    """The value that the expression must have for the step to run. It is False for an `else` step."""
+    wait_seconds: _Delay = 0.0
+    """The time to wait for the expression to become true."""
+
+    def __str__(self) -> str:
+        return self.expression if self.holds else f"not ({self.expression})"
+
+
+class ResolvedStep(Record, frozen=True):
+    """A step, whose faults start together after `delay_before_seconds` and last for `duration_seconds`."""
+
+    name: str
+    scenario: str
+    faults: Annotated[tuple[ResolvedFault, ...], Meta(min_length=1)]
+    duration_seconds: _Duration
+    delay_before_seconds: _Delay = 0.0
+    continue_on_failure: bool = False
+    retries: _Retries = 1
+    """The number of retries after a failure, or after the loss of a node if another one can take over."""
+    backoff_seconds: _Delay | None = None
+    """The delay before the first retry after a failure, which doubles each time. None means failures are not retried.
+    """
+    disarm: tuple[str, ...] = ()
+    """The safety nets that the experiment has switched off. A node consults them when it resolves its targets."""
+    stage: StepStage | None = None
+    pod_rules: tuple[PodRule, ...] = ()
+    """The rules that select the step's pods. They are empty if the step targets nodes."""
+    pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.MAX_STEP_PODS)] = ()
+    """The pods that the rules selected. The submitter of the experiment has looked them up."""
+    when: Condition | None = None
+    """The step's condition, or None if it always runs."""
+    retarget: bool = False
+    """Whether a fault moves on to the replacement when its process or pod ends."""
+    mandate: Impersonation | None = None
+    """The experiment's `mandate`. It is set only in `ResolvedOrchestration.steps_for_nodes`."""
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The sorted nodes of the step's pods. Empty if the step targets nodes."""
+        return tuple(sorted({pod.node for pod in self.pods}))
+
+    @property
+    def fault_set(self) -> FaultSet:
+        """The fault set that this step of an exploration applies to all requests. Empty for any other step."""
+        return self.stage.drawn if self.stage else ()
+
+    def is_left_to_other_nodes(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
+        """Return whether a node with these proxies skips a fault of a fault set, because it lacks the fault's proxy."""
+        return bool(self.fault_set) and all(name not in proxies for name in fault.common.proxies)
+
+    def pods_on(self, node: str) -> tuple[Pod, ...]:
+        """Return the step's pods that a node can reach."""
+        return tuple(pod for pod in self.pods if pod.node == node)
+
+    @property
+    def one_shot(self) -> bool:
+        """Whether none of the faults can be reverted. Such a step is never retried once it may have taken effect."""
+        return all(fault.one_shot for fault in self.faults)
+
+    @property
+    def runs_full_duration(self) -> bool:
+        """Whether the step lasts for all of `duration_seconds`.
+
+        A step that has only one-shot faults without repetition ends earlier, as soon as its targets are serving again.
+        """
+        return any(not fault.one_shot or fault.common.every is not None for fault in self.faults)
+
+
+class ProbePhase(StrEnum):
+    """A phase in which a probe must pass: before the first fault, while the steps run, or after the faults."""
+
+    BEFORE = "before"
+    CHAOS = "chaos"
+    AFTER = "after"
+
+
+class SourcePolicy(StrEnum):
+    """The nodes that run a probe or load: one active node, which is replaced if it is lost, or all targets."""
+
+    ONE = "one"
+    TARGETS = "targets"
+
+
+class ResolvedProbe(Record, frozen=True, omit_defaults=True):
+    """A repeated check of the service.
+
+    `parameters` and `expect` are complete and use document keys. `raftchaos.model.probes` defines them for each type,
+    and `raftchaos.core.evaluation` decides when the steady state is breached.
+    """
+
+    name: _Name
+    type: str
+    parameters: Mapping[str, Any]
+    expect: Mapping[str, Any]
+    during: tuple[ProbePhase, ...] = (ProbePhase.BEFORE, ProbePhase.CHAOS, ProbePhase.AFTER)
+    asked_by: SourcePolicy | TargetRule = SourcePolicy.ONE
+    """The nodes that run the probe."""
+    interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
+    timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
+    hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_HICCUP_SECONDS
+    """The length of a burst of failures that is tolerated."""
+    failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
+    """The number of consecutive failures that may end a step early."""
+    success_threshold: Annotated[int, Meta(ge=1, le=100)] = 1
+    """The number of consecutive successes after which the service is healthy. At least five are always required."""
+
+    def __post_init__(self) -> None:
+        if not (
+            is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH) and is_plain(self.expect, limits.MAX_DOCUMENT_DEPTH)
+        ):
+            raise ValueError("parameters that are not plain data, or are nested too deeply")
+
+
+class HookAt(StrEnum):
+    """The time at which a hook is called: before the first fault, or after the last one."""
+
+    START = "start"
+    END = "end"
+
+
+class ResolvedHook(Record, frozen=True):
+    """An action that is performed at the start or the end of a task."""
+
+    at: tuple[HookAt, ...]
+    asks: ResolvedProbe
+    """The request or command and its expected result, expressed as a probe."""
+
+
+class ResolvedLoad(Record, frozen=True, omit_defaults=True):
+    """Requests that are sent to a service from the time the task is accepted until it ends."""
+
+    name: str
+    sends: LoadParameters
+    """The requests and their rate, which is the total over all sending nodes."""
+    sent_by: SourcePolicy | TargetRule = SourcePolicy.ONE
+    """The nodes that send the requests."""
+
+
+class AssertionKind(StrEnum):
+    """The kind of an assertion. The values are the field names in documents."""
+
+    HOLDS = "holdsForShare"
+    DETECTS = "detectsWithinSeconds"
+    RECOVERS = "recoversWithinSeconds"
+    AMPLIFICATION = "retryAmplificationBelow"
+    BREAKER = "breakerOpensWithinSeconds"
+    ANOMALIES = "unexpectedAnomaliesAtMost"
+    LEDGER = "ledger"
+    """The write audit of a load passes. This assertion is implied by `ledger`, and cannot be written explicitly."""
+
+
+class ResolvedAssertion(Record, frozen=True):
+    """A condition on the whole task. `raftchaos.model.spec.assertions` describes each kind."""
+
+    claim: AssertionKind
+    bound: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
+    """The threshold, whose unit depends on the kind."""
+    of: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
+    """The name of the probe, proxy or load that the assertion is about. Empty for anomalies."""
+
+    @property
+    def name(self) -> str:
+        """A description of the assertion in the document's own terms."""
+        if self.claim is AssertionKind.LEDGER:
+            return f"{self.of}: {self.claim}"
+        return f"{self.of}: {self.claim} {self.bound:g}" if self.of else f"{self.claim} {self.bound:g}"
+
+
+_Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=limits.MAX_STEPS)]
+
+
+class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
+    """A complete, self-contained experiment that is ready to be submitted."""
+
+    name: _Name
+    mode: CoordinationMode
+    targets: TargetRule
+    steps: _Steps
+    limits: SafetyLimits
+    deadline_seconds: _Deadline
+    seed: Integer
+    description: str = ""
+    on_no_targets: OnNoTargets = OnNoTargets.FAIL
+    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1)] = ()
+    """The document's probes, followed by the one that `abortOnHealthBelow` implies."""
+    recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = DEFAULT_RECOVER_WITHIN_SECONDS
+    """The time after the last fault within which the steady state must hold again."""
+    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.MAX_PROBES + limits.MAX_LOADS)] = ()
+
+    load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=limits.MAX_LOADS)] = ()
+    iterations: Annotated[int, Meta(ge=1, le=limits.MAX_ITERATIONS)] = 1
+    """The number of times that the sequence of steps runs."""
+    steps_in_parallel: bool = False
+    hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=limits.MAX_HOOKS)] = ()
+    reported: bool = True
+    """Whether the nodes keep their observations for the task's report."""
+    require_approval: bool = False
+    """Whether someone other than the submitter must approve the task before it starts."""
+    environment: _Name = ""
+    """The environment that the experiment is meant for. Nodes of a different environment reject it."""
+    rollout: ResolvedRollout | None = None
+    variables: Mapping[str, Any] = field(default_factory=dict)
+    """The variables that the conditions of the steps refer to."""
+    mandate: Impersonation | None = None
+    """The Kubernetes user on whose behalf the experiment was submitted, if any."""
+    explore: Exploration | None = None
+    """The search for weak spots, if the experiment is one.
+
+    Its only step then has the fault `explore`, which passes the same data to the proxies. A sequential exploration has
+    one step per fault set instead.
+    """
+
+    def __post_init__(self) -> None:
+        if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
+            raise ValueError("variables that are not plain data, or are nested too deeply")
+
+    @cached_property
+    def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
+        """The steps with the `mandate` copied into each, because a node sees nothing of the experiment but its step."""
+        return tuple(replace(step, mandate=self.mandate) for step in self.steps) if self.mandate else self.steps
+
+    @property
+    def is_sequential_exploration(self) -> bool:
+        """Whether this is an exploration that applies one fault set after another to all requests."""
+        return self.explore is not None and self.explore.is_sequential
+
+    @property
+    def targets_pods(self) -> bool:
+        """Whether the experiment targets pods rather than nodes."""
+        return any(step.pod_rules for step in self.steps)
+
+    @property
+    def disarmed_safety_nets(self) -> list[str]:
+        """The sorted names of the safety nets that are switched off."""
+        return sorted({name for step in self.steps for name in step.disarm})
+
+    @cached_property
+    def packed(self) -> bytes:
+        """The serialized experiment, cached for callers that need its size or hash."""
+        return pack(self)
+
+    @cached_property
+    def digest(self) -> str:
+        """The hexadecimal SHA-256 of the experiment. It ignores which pods existed when it was submitted."""
+        without_pods = (
+            replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.targets_pods else self
+        )
+        return hashlib.sha256(without_pods.packed).hexdigest()
+
+
+def seed_of_name(name: str) -> int:
+    """Return the default seed of an experiment: a hash of its name that is the same on every machine."""
+    return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "big") & MAX_SEED

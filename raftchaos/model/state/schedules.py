@@ -1,0 +1,81 @@
+"""The replicated state of schedules, which start experiments automatically, and of freezes, which block them."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Annotated
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.statuses import ConcurrencyPolicy
+from raftchaos.records.record import Count, Finite, Record, pack
+
+EpochMs = Annotated[int, Meta(ge=0, le=253_402_300_799_000)]
+"""Milliseconds since 1970-01-01 UTC, up to the year 9999."""
+
+
+class ScheduleTiming(Record, frozen=True, omit_defaults=True):
+    """The times at which a schedule is due: by a cron line, once, or at random with a given mean interval."""
+
+    cron: str = ""
+    at_ms: EpochMs = 0
+    mean_seconds: Finite = 0.0
+    window: str = ""
+    """The hours to which random times are confined, such as `Mon-Fri 10:00-16:00`, or "" for no restriction."""
+    time_zone: str = "UTC"
+
+
+class Firing(Record, frozen=True, omit_defaults=True):
+    """The record of one time at which a schedule was due."""
+
+    at_ms: EpochMs
+    task: str = ""
+    """The ID of the task that was started, or "" if none was."""
+    reason: str = ""
+    """The reason why no task was started."""
+
+
+class Schedule(Record, frozen=True):
+    """An experiment that the cluster starts at scheduled times."""
+
+    name: str
+    """The name of the experiment."""
+    orchestration: ResolvedOrchestration
+    when: ScheduleTiming
+    policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
+    starting_deadline_seconds: Finite = limits.STARTING_DEADLINE
+    """The maximum delay of a task that could not start on time because the cluster had no quorum or leader."""
+    history_limit: Annotated[int, Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS)] = 10
+    suspended: bool = False
+    next_ms: EpochMs = 0
+    """The next due time, or 0 if there is none."""
+    planned_ms: EpochMs = 0
+    """The time at which `next_ms` was computed, by the clock of the replicated log."""
+    firings: Annotated[tuple[Firing, ...], Meta(max_length=limits.MAX_SCHEDULE_FIRINGS)] = ()
+    """The most recent firings, oldest first."""
+    saved_by: str = ""
+    """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""
+    by_token: bool = False
+    """Whether that caller used an API token. No task starts once the token is invalid."""
+    token: str = ""
+    """The ID of that token."""
+
+    @property
+    def digest(self) -> str:
+        """The hexadecimal SHA-256 of the schedule's definition, ignoring its history, its owner and its suspension."""
+        definition = replace(
+            self, suspended=False, next_ms=0, planned_ms=0, firings=(), saved_by="", by_token=False, token=""
+        )
+        return hashlib.sha256(pack(definition)).hexdigest()
+
+
+class Freeze(Record, frozen=True):
+    """A period in which the cluster accepts no tasks."""
+
+    id: str
+    from_ms: Count
+    to_ms: Count
+    reason: str

@@ -1,0 +1,115 @@
+"""The replicated state of a task, which is an experiment that the cluster has accepted."""
+
+from __future__ import annotations
+
+from raftchaos.model.explore.findings import ExplorationRecord
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, seed_of_name
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.records.record import Count, Record
+
+
+class HookCall(Record, frozen=True, array_like=True):
+    """The result of calling a hook."""
+
+    hook: Count
+    """The hook's index in the document."""
+    at: HookAt
+    failure: ProbeFailure | None = None
+    """The reason for the failure, or None if the call succeeded."""
+
+
+class Task(Record, frozen=True):
+    """A task that has not ended yet. All times are wall-clock milliseconds, as stamped by a leader."""
+
+    id: str
+    orchestration: ResolvedOrchestration
+    targets: tuple[str, ...]
+    """The sorted names of the nodes that the task may affect. They are fixed at submission."""
+    max_nodes: Count
+    """The maximum number of nodes with active faults, from any task, while this task runs."""
+    submitted_ms: Count
+    deadline_ms: Count
+    status: TaskStatus = TaskStatus.PENDING
+    final: TaskStatus | None = None
+    """The status with which the task will end. It is set when the task is stopped early."""
+    explanation: Explanation = Explanation()
+    """The reason why the task was stopped early."""
+    started_ms: Count = 0
+    resting_ms: Count = 0
+    """The time since which new faults have been waiting for the service to be healthy.
+
+    It is set when a step leaves the service unhealthy or the task is resumed, and reset to 0 when the next fault is
+    planned.
+    """
+    recovering_ms: Count = 0
+    """The time at which the last fault was reverted, if the task has been waiting for recovery since then."""
+    judged: Evaluation = Evaluation()
+    """The evaluation of the service during the finished steps."""
+    reserved: Count = 0
+    """The maximum number of bytes that the task and its runs may occupy in a snapshot."""
+    submitted_by: str = ""
+    """The name of the caller who submitted the task or saved its schedule."""
+    token: str = ""
+    """The ID of the API token that this caller used. The task ends if the token is revoked."""
+    led_by: str = ""
+    """The node that was the leader at submission."""
+    approved_by: str = ""
+    """The name of the caller who approved the task, if it required approval."""
+    approved_ms: Count = 0
+    hooks_at: HookAt | None = None
+    """The group of hooks that is being called, or was called last."""
+    hooks_ms: Count = 0
+    """The time at which that group became due."""
+    called: tuple[HookCall, ...] = ()
+    """The results of the hooks that have been called."""
+    services: tuple[str, ...] = ()
+    """The services that the task's runs were granted, limited to the first few by name.
+
+    Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
+    """
+    pods_ms: Count = 0
+    """The end time of the last run before the latest pod lookup, or 0 if the pods date from the submission."""
+    iteration: Count = 1
+    """The iteration for which the pods were last looked up. A later iteration may have begun since."""
+    joins: tuple[Count, ...] = ()
+    """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
+    searched: ExplorationRecord = ExplorationRecord()
+    """The progress of the exploration, if the task is one."""
+
+    @property
+    def seed(self) -> int:
+        """The seed of the task's faults.
+
+        An exploration with trial tokens mixes in the task's ID, so that its tokens are meaningless to a later run of
+        the same document.
+        """
+        experiment = self.orchestration
+        if experiment.explore is None or experiment.is_sequential_exploration:
+            return experiment.seed
+        return seed_of_name(f"{experiment.seed}/{self.id}")
+
+    @property
+    def iterations(self) -> int:
+        """The number of times that the sequence of steps runs."""
+        return max(self.joins, default=self.orchestration.iterations)
+
+    def targets_in(self, iteration: int) -> tuple[str, ...]:
+        """Return the targets that take part in an iteration."""
+        if not self.joins:
+            return self.targets
+        return tuple(
+            name for name, first_stage in zip(self.targets, self.joins, strict=True) if first_stage <= iteration
+        )
+
+    @property
+    def may_have_injected(self) -> bool:
+        """Whether any of the task's faults may have been active. Until then, it may wait for other tasks' faults."""
+        return bool(self.services)
+
+    @property
+    def unfinished(self) -> bool:
+        """Whether the task's status can still change."""
+        return self.status not in FINAL_TASK_STATUSES

@@ -1,0 +1,256 @@
+"""Validation and resolution of the faults in scenarios and steps.
+
+A step names a fault type or a scenario, or lists its faults inline. Its parameters override those of the scenario, and
+the merged parameters are validated against the model of each fault type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from types import MappingProxyType
+from typing import Any, Final
+
+from msgspec import Struct
+
+from raftchaos import limits
+from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS
+from raftchaos.model.faults.base import LOCATION_PARAMETERS
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.schema.base import document_keys
+from raftchaos.model.schema.error_text import format_choices
+from raftchaos.model.schema.errors import (
+    MISSING_VALUE,
+    Origin,
+    Path,
+    Problems,
+    find_null_paths,
+    format_value,
+    quote_name,
+)
+from raftchaos.model.schema.validator import ProblemReporter, parse_model
+from raftchaos.model.schema.violations import FieldConflict, InvalidValue, UnknownField, UnknownReference
+from raftchaos.model.spec.targets import POD_TARGET_FIELDS
+from raftchaos.model.state.resolved import ResolvedFault
+from raftchaos.records.record import is_plain
+
+ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
+"""The faults of each ChaosScenario by name. An invalid scenario maps to None, and is reported where it is defined."""
+
+_POD_FIELD_HINTS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
+"""The correct location of settings that belong to `targetPods`, but that other tools treat as fault parameters."""
+
+
+class ValidationContext(Struct, frozen=True):
+    """The part of a document that is being validated, and the collection that receives its problems."""
+
+    origin: Origin
+    path: Path
+    problems: Problems
+
+    @property
+    def report(self) -> ProblemReporter:
+        """A callback that records a problem in this document."""
+        return partial(self.problems.add, self.origin)
+
+
+def resolve_fault_list(
+    context: ValidationContext, faults: Sequence[object], *, in_pods: bool = False
+) -> tuple[ResolvedFault, ...] | None:
+    """Validate the list of faults at `context.path`, in a scenario or a step. Return None if any fault is invalid.
+
+    With `in_pods`, the faults need not name a target, because the step's pods are the target.
+    """
+    resolved: list[ResolvedFault] = []
+    problem_count = len(context.problems.recorded)
+    for index, fault in enumerate(faults):
+        if not isinstance(fault, Mapping) or not isinstance(fault.get("type"), str):
+            continue  # Structural validation reports this.
+        path = (*context.path, index)
+        type_ = fault["type"]
+        parameters = fault.get("parameters", {})
+        if type_ not in FAULTS:
+            context.problems.add(
+                context.origin,
+                (*path, "type"),
+                f"the unknown fault {quote_name(type_)}",
+                UnknownReference(tuple(FAULTS)),
+                word=type_,
+            )
+        elif isinstance(parameters, Mapping):
+            given = reject_nulls_and_references(context, (*path, "parameters"), parameters)
+            _check_unknown_parameters(context, (*path, "parameters"), given, [type_])
+            declared = {key: value for key, value in given.items() if key in document_keys(FAULTS[type_].parameters)}
+            effective = FAULTS[type_].parameters.with_pod_defaults(declared) if in_pods else declared
+            if (
+                _validate_parameters(context, (*path, "parameters"), type_, effective) is not None
+                # Defaults are not stored, so that a step can still override the author's parameters.
+                and check_serializable(context, (*path, "parameters"), declared)
+            ):
+                resolved.append(ResolvedFault(type_, declared))
+    return tuple(resolved) if len(context.problems.recorded) == problem_count and len(resolved) == len(faults) else None
+
+
+def resolve_step_faults(
+    context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
+) -> tuple[ResolvedFault, ...] | None:
+    """Return the faults of the raw step at `context.path` with complete parameters, or None if it is invalid."""
+    name = step.get("scenario")
+    inline = step.get("faults")
+    parameters = step.get("parameters", {})
+    if not (isinstance(inline, list) or (isinstance(name, str) and name)) or not isinstance(parameters, Mapping):
+        return None  # Structural validation reports this.
+    path = (*context.path, "parameters")
+    problem_count = len(context.problems.recorded)
+    overrides = reject_nulls_and_references(context, path, parameters)
+    in_pods = any(step.get(field) for field in POD_TARGET_FIELDS)
+    if isinstance(inline, list):
+        faults = resolve_fault_list(
+            ValidationContext(context.origin, (*context.path, "faults"), context.problems), inline, in_pods=in_pods
+        )
+    else:
+        faults = _look_up_scenario(context, str(name), scenarios)
+    if faults is None:
+        return None
+    _check_unknown_parameters(
+        context, path, overrides, [fault.type for fault in faults], _POD_FIELD_HINTS if in_pods else {}
+    )
+    resolved: list[ResolvedFault] = []
+    for fault in faults:
+        model = FAULTS[fault.type].parameters
+        fault_parameters = {key: value for key, value in overrides.items() if key in document_keys(model)}
+        fault_parameters = model.merge(fault.parameters, fault_parameters)
+        if in_pods:
+            fault_parameters = _adapt_to_pods(context, path, fault.type, fault_parameters)
+        elif model.requires_pods:
+            context.problems.add(
+                context.origin,
+                context.path,
+                f"{fault.type}, and no pods",
+                FieldConflict("targetPods or targetServices"),
+            )
+        elif fault_parameters.get("calls"):
+            context.problems.add(
+                context.origin, (*path, "calls"), "calls, and no pods", FieldConflict("targetPods; on a node, `proxy`")
+            )
+        complete = _validate_parameters(context, path, fault.type, fault_parameters)
+        if complete is not None and check_serializable(context, path, complete):
+            resolved.append(ResolvedFault(fault.type, complete, FAULTS[fault.type].kind == "oneShot"))
+    return tuple(resolved) if len(context.problems.recorded) == problem_count else None
+
+
+def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
+    """Check that a fault can target pods, and return its parameters for that case.
+
+    The parameters must not name a target of their own. Without a process selection, the fault affects all processes of
+    the pods.
+    """
+    model = FAULTS[type_].parameters
+    if not model.supports_pods:
+        supported_types = [name for name in FAULTS if FAULTS[name].parameters.supports_pods]
+        context.problems.add(
+            context.origin,
+            context.path,
+            f"{type_}, which cannot be done to pods",
+            FieldConflict(format_choices(supported_types)),
+        )
+    if type_ == "tls_handshake" and not parameters.get("calls"):  # Pods have their own certificates.
+        context.problems.add(
+            context.origin, path, f"{type_} on the ports of pods", FieldConflict("`calls`, a host that they call")
+        )
+    for name in LOCATION_PARAMETERS:
+        if name in parameters:
+            expected = _POD_FIELD_HINTS.get(
+                name, "`calls`, a host that they call" if name == "proxy" else "no such parameter here"
+            )
+            context.problems.add(context.origin, (*path, name), "another place than the pods", FieldConflict(expected))
+    return model.with_pod_defaults(parameters)
+
+
+def _look_up_scenario(
+    context: ValidationContext, name: str, scenarios: ScenarioTable
+) -> tuple[ResolvedFault, ...] | None:
+    if name in FAULTS:
+        return (ResolvedFault(name, {}),)
+    if name in scenarios:
+        return scenarios[name]
+    if name in BUILT_IN_SCENARIOS:
+        return BUILT_IN_SCENARIOS[name]
+    valid_names = [*FAULTS, *scenarios, *(built_in for built_in in BUILT_IN_SCENARIOS if built_in not in scenarios)]
+    context.problems.add(
+        context.origin,
+        (*context.path, "scenario"),
+        f"the unknown scenario {quote_name(name)}",
+        UnknownReference(tuple(valid_names), "a fault type, a built-in scenario or a ChaosScenario of the same files"),
+        word=name,
+    )
+    return None
+
+
+def _check_unknown_parameters(
+    context: ValidationContext,
+    path: Path,
+    parameters: Mapping[str, Any],
+    types: list[str],
+    relocated: Mapping[str, str] = MappingProxyType({}),
+) -> None:
+    """Report parameters that none of the fault types has. `relocated` gives the correct location of some of them."""
+    valid_keys = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
+    for key in parameters:
+        if key not in valid_keys:
+            actual = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
+            if key in relocated:
+                context.problems.add(context.origin, (*path, key), actual, UnknownField((), relocated[key]))
+            else:
+                context.problems.add(context.origin, (*path, key), actual, UnknownField(valid_keys), word=key)
+
+
+def _validate_parameters(
+    context: ValidationContext, path: Path, type_: str, parameters: Mapping[str, Any]
+) -> dict[str, Any] | None:
+    model = parse_model(FAULTS[type_].parameters, parameters, context.report, path)
+    return None if model is None else model.to_document()
+
+
+def check_serializable(context: ValidationContext, path: Path, parameters: Mapping[str, Any]) -> bool:
+    """Report parameters that the replicated log cannot store, and return whether there are none.
+
+    The parameters of a plug-in and the body of a message are untyped, so they can contain any number.
+    """
+    invalid_keys = [key for key, value in parameters.items() if not is_plain({key: value}, limits.MAX_DOCUMENT_DEPTH)]
+    for key in invalid_keys:
+        context.problems.add(
+            context.origin,
+            (*path, key),
+            "a number that is not finite or needs more than 64 bits",
+            InvalidValue("another one"),
+        )
+    return not invalid_keys
+
+
+def reject_nulls_and_references(
+    context: ValidationContext, path: Path, parameters: Mapping[str, Any], body_key: str | None = "body"
+) -> dict[str, Any]:
+    """Report parameters that contain a null or a secret reference (`valueFrom`), and return the others.
+
+    Nulls are rejected because an empty `hosts:` would otherwise select every host. They are allowed only inside the
+    parameter named by `body_key`, which is sent as it is. Secret references are allowed only in `headers`.
+    """
+    accepted: dict[str, Any] = {}
+    for key, value in parameters.items():
+        null_paths = find_null_paths(value, (*path, key)) if key != body_key or value is None else ()
+        if key != "headers" and _has_secret_reference(value):
+            expected = "a plain value: only headers of probes and hooks can be secrets of a peer"
+            context.problems.add(context.origin, (*path, key), "valueFrom", InvalidValue(expected))
+        elif invalid_paths := list(null_paths):
+            for null_path in invalid_paths:
+                context.problems.add(context.origin, null_path, format_value(None), MISSING_VALUE)
+        else:
+            accepted[key] = value
+    return accepted
+
+
+def _has_secret_reference(value: object) -> bool:
+    if isinstance(value, Mapping):
+        return "valueFrom" in value or any(map(_has_secret_reference, value.values()))
+    return isinstance(value, list) and any(map(_has_secret_reference, value))

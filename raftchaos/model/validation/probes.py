@@ -1,0 +1,220 @@
+"""Validation and resolution of probes, hooks and assertions.
+
+Each probe type has models for `parameters` and `expect`, which validate them and supply the defaults. Further checks
+reject settings with which a probe could never reach a result.
+
+Assertions are checked against the experiment's probes and steps, to reject those that could never be decided.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.schema.errors import format_value
+from raftchaos.model.schema.validator import parse_model
+from raftchaos.model.schema.violations import FieldConflict, UnknownReference
+from raftchaos.model.spec.assertions import SUBJECT_FIELDS
+from raftchaos.model.spec.hooks import Hook
+from raftchaos.model.spec.steady_state import Probe, hoist_hiccup_seconds, resolve_source_nodes
+from raftchaos.model.state.resolved import (
+    AssertionKind,
+    HookAt,
+    ProbePhase,
+    ResolvedAssertion,
+    ResolvedHook,
+    ResolvedOrchestration,
+    ResolvedProbe,
+    ResolvedStep,
+)
+from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
+
+_HOOK_RETRY_SECONDS: Final = 5.0
+ProbeArguments = Mapping[str, Mapping[str, Any]]
+"""The `parameters` and `expect` of a probe, including all defaults."""
+
+
+_TRAFFIC_MARGIN_SECONDS: Final = 5  # Real requests arrive unevenly.
+
+
+def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) -> ProbeArguments | None:
+    """Validate the `parameters` and `expect` of the raw probe or hook at `context.path`.
+
+    Return None if they are invalid, or if the probe has a structural error, which structural validation reports.
+    """
+    type_ = probe.get("type")
+    if not isinstance(type_, str) or type_ not in PROBES:
+        return None
+    probe = hoist_hiccup_seconds(probe)
+    arguments: dict[str, Mapping[str, Any]] = {}
+    problem_count = len(context.problems.recorded)
+    for section, model_class in (("parameters", probe_type(type_).parameters), ("expect", probe_type(type_).expect)):
+        raw = probe.get(section, {})
+        path = (*context.path, section)
+        if not isinstance(raw, Mapping):
+            return None
+        body_key = "body" if section == "parameters" else None
+        model = parse_model(
+            model_class, reject_nulls_and_references(context, path, raw, body_key), context.report, path
+        )
+        if model is not None:
+            arguments[section] = model.to_document()
+            check_serializable(context, path, arguments[section])
+    is_complete = len(arguments) == 2  # A section with a failed expression adds no new problem.
+    return arguments if is_complete and len(context.problems.recorded) == problem_count else None
+
+
+def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
+    """Return a probe in the form that the replicated log stores."""
+    return ResolvedProbe(
+        name=model.name,
+        type=model.type,
+        parameters=arguments["parameters"],
+        expect=arguments["expect"],
+        during=tuple(phase for phase in ProbePhase if phase in model.during),
+        asked_by=resolve_source_nodes(model.from_),
+        interval_seconds=model.interval_seconds,
+        timeout_seconds=model.timeout_seconds,
+        hiccup_seconds=model.hiccup_seconds,
+        failure_threshold=model.failure_threshold,
+        success_threshold=model.success_threshold,
+    )
+
+
+def resolve_hook(model: Hook, arguments: ProbeArguments) -> ResolvedHook:
+    """Return a hook in the form that the replicated log stores: as a probe that is repeated until it gets a result."""
+    probe = ResolvedProbe(
+        name=model.name,
+        type=model.type,
+        parameters=arguments["parameters"],
+        expect=arguments["expect"],
+        interval_seconds=_HOOK_RETRY_SECONDS,
+        timeout_seconds=model.timeout_seconds,
+    )
+    return ResolvedHook(tuple(at for at in HookAt if at in model.at), probe)
+
+
+def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads: Sequence[str]) -> None:
+    """Check that the load to which a traffic probe refers exists."""
+    name = probe.parameters.get("load")
+    if probe.type == "traffic" and name is not None and name not in loads:
+        violation = UnknownReference(
+            tuple(loads), "" if loads else "the name of a load, and this orchestration has none"
+        )
+        context.problems.add(
+            context.origin, (*context.path, "parameters", "load"), format_value(name), violation, word=name
+        )
+
+
+def min_stage_seconds(probe: ResolvedProbe) -> float:
+    """Return the minimum duration of a search stage in which this probe can determine whether the service survives."""
+    # The margin is needed because the tolerated burst is measured from the first sample to the last.
+    return probe.hiccup_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds)
+
+
+def check_thresholds(
+    context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float
+) -> None:
+    """Report timings with which a probe could never reach a result.
+
+    These are a latency threshold above the timeout, a step that ends before it can be evaluated, and a
+    `successThreshold` that takes longer than the time allowed for recovery.
+    """
+    max_latency_ms = probe.expect.get("belowMs")
+    timeout = probe.timeout_seconds
+    if max_latency_ms is not None and max_latency_ms > 1000 * timeout:
+        actual = f"{max_latency_ms:g}, and a timeout of {1000 * timeout:g} ms"
+        context.problems.add(
+            context.origin,
+            (*context.path, "expect", "belowMs"),
+            actual,
+            FieldConflict("a timeoutSeconds of no less than that"),
+        )
+    is_traffic_probe = probe.type == "traffic"
+    needed_seconds = min_stage_seconds(probe)
+    shortest_stage_seconds = min(
+        (step.duration_seconds for step in steps if step.stage is not None), default=needed_seconds
+    )
+    if ProbePhase.CHAOS in probe.during and shortest_stage_seconds < needed_seconds:
+        actual = (
+            f"{probe.hiccup_seconds}, and stages of {shortest_stage_seconds:g} s: "
+            "too short to show what the service survives"
+        )
+        expected = f"fewer seconds, or stages of at least {needed_seconds:g} s"
+        context.problems.add(context.origin, (*context.path, "hiccupSeconds"), actual, FieldConflict(expected))
+    interval = probe.interval_seconds
+    shortest_step_seconds = min((step.duration_seconds for step in steps if step.runs_full_duration), default=interval)
+    if ProbePhase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
+        actual = (
+            f"{interval:g}, and a step of {shortest_step_seconds:g} s: too short to see whether the service survives it"
+        )
+        expected = f"fewer seconds, or steps of at least {2 * interval:g} s"
+        context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
+    recovery_seconds = probe.success_threshold * interval
+    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within:
+        actual = (
+            f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
+            f"and recoverWithinSeconds is {recover_within:g} s"
+        )
+        context.problems.add(
+            context.origin,
+            (*context.path, "successThreshold"),
+            actual,
+            FieldConflict("a lower successThreshold, or a shorter interval"),
+        )
+
+
+_PASSIVE_PROBE_TYPES: Final = ("traffic", "health")
+_BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
+
+
+def check_assertion(
+    context: ValidationContext,
+    assertion: ResolvedAssertion,
+    experiment: ResolvedOrchestration,
+    probe_names: Sequence[str],
+) -> None:
+    """Report an assertion that could never be decided. `probe_names` lists the probes that the document declares."""
+    total_seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
+    needed_seconds = {
+        AssertionKind.DETECTS: assertion.bound,
+        AssertionKind.BREAKER: assertion.bound + _BREAKER_SILENCE_SECONDS,
+    }.get(assertion.claim, 0.0)
+    if needed_seconds > total_seconds:
+        actual = f"{assertion.bound:g}, and steps that take {total_seconds:g} s"
+        context.problems.add(
+            context.origin,
+            (*context.path, str(assertion.claim)),
+            actual,
+            FieldConflict(f"steps of at least {needed_seconds:g} s"),
+        )
+    if SUBJECT_FIELDS[assertion.claim] != "probe":
+        return
+    probe = next(
+        (probe for probe in experiment.steady_state if probe.name == assertion.of and probe.name in probe_names), None
+    )
+    field = "probe"
+    actual = ""
+    expected = ""
+    if probe is None:
+        violation = UnknownReference(tuple(probe_names), "" if probe_names else "a steadyState")
+        context.problems.add(
+            context.origin, (*context.path, field), format_value(assertion.of), violation, word=assertion.of
+        )
+        return
+    if assertion.claim is AssertionKind.DETECTS and probe.type in _PASSIVE_PROBE_TYPES:
+        actual = f"a probe of the type {probe.type}"
+        expected = "an active probe, such as alert or http"
+    elif assertion.claim is AssertionKind.DETECTS and ProbePhase.CHAOS in probe.during:
+        actual = "a probe that aborts the task when it detects a fault"
+        expected = "`during: [before, after]` or `during: [before]` in this probe"
+    elif assertion.claim is AssertionKind.RECOVERS and ProbePhase.AFTER not in probe.during:
+        actual = "a probe that need not hold after the faults"
+        expected = "`after` in the `during` of this probe"
+    elif assertion.claim is AssertionKind.RECOVERS and assertion.bound > experiment.recover_within_seconds:
+        field = str(assertion.claim)
+        expected = f"at most recoverWithinSeconds, which is {experiment.recover_within_seconds:g}"
+        actual = f"{assertion.bound:g}"
+    if actual:
+        context.problems.add(context.origin, (*context.path, field), actual, FieldConflict(expected))

@@ -1,0 +1,197 @@
+"""Validation and resolution of three features of steps: conditions, nested experiments, and pod targets.
+
+A `when` condition is attached to every resolved step that it governs, and is evaluated once in advance to find errors.
+
+A step with the field `orchestration` is replaced by all steps of that other, *nested* experiment.
+
+A step targets the Kubernetes pods that it selects itself, or otherwise those that its spec selects.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.model.probes import probe_type
+from raftchaos.model.schema.errors import ExpressionError, Path
+from raftchaos.model.schema.violations import FieldConflict, SizeLimitExceeded, UnknownReference
+from raftchaos.model.spec.conditions import EarlierStep, evaluate_condition
+from raftchaos.model.spec.documents import OrchestrationSpec
+from raftchaos.model.spec.ramp import StepVariant
+from raftchaos.model.spec.steps import Step, UnconditionalStep, iter_spec_entries
+from raftchaos.model.spec.targets import POD_TARGET_FIELDS, TargetNodes
+from raftchaos.model.spec.variables import MAX_EXPRESSION_CHARS_SHOWN
+from raftchaos.model.state.evaluation import StoredProbeSummary
+from raftchaos.model.state.resolved import Condition, PodRule, ResolvedOrchestration, ResolvedStep
+from raftchaos.model.validation.faults import ValidationContext
+
+
+def iter_step_branches(
+    steps: Sequence[Step], variants_by_step: Sequence[list[StepVariant]]
+) -> Iterator[tuple[UnconditionalStep, list[StepVariant], Condition | None]]:
+    """Yield each step, followed by its `else` step if it has one, with its variants and its condition."""
+    remaining = iter(variants_by_step)
+    index = 0
+    for step in steps:
+        when = None if step.when is None else Condition(index, step.when, wait_seconds=step.wait_seconds)
+        yield step, (variants := next(remaining)), when
+        index += len(variants)
+        if step.else_ is not None and when is not None:
+            yield step.else_, (variants := next(remaining)), replace(when, holds=False)
+            index += len(variants)
+
+
+def variables_in_conditions(steps: Sequence[ResolvedStep], variables: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the variables that conditions refer to. The others are no longer needed, and may be secret."""
+    identifiers = {
+        identifier for step in steps if step.when is not None for identifier in re.findall(r"\w+", step.when.expression)
+    }
+    return {name: value for name, value in variables.items() if name in identifiers}
+
+
+def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolved: ResolvedOrchestration) -> None:
+    """Evaluate each condition as if all earlier steps had succeeded, to find errors before the experiment runs.
+
+    `context.path` is the path of the spec.
+    """
+    probes = [
+        StoredProbeSummary(probe.name, asked=1, found=1.0 if probe_type(probe.type).found_description else None)
+        for probe in resolved.steady_state
+    ]
+    outcomes = [EarlierStep(step.name, "succeeded", 1) for step in resolved.steps]
+    step_paths = [step_path for step_path, step in iter_spec_entries(spec, "steps") if step.get("when") is not None]
+    conditions = dict.fromkeys(step.when for step in resolved.steps if step.when and step.when.holds)
+    for step_path, condition in zip(step_paths, conditions, strict=True):
+        try:
+            evaluate_condition(condition.expression, spec.get("variables", {}), outcomes[: condition.of], probes)
+        except ExpressionError as error:
+            actual = f"{condition.expression[:MAX_EXPRESSION_CHARS_SHOWN]}: {error.found}"
+            path = (*context.path, *step_path, "when")
+            context.problems.add(context.origin, path, actual, error.violation, word=error.word)
+
+
+_NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})
+"""The fields that a step may have if it refers to another experiment."""
+_NESTED_SPEC_FIELDS: Final = frozenset({"description", "variables", "steps"})
+"""The fields that the spec of a nested experiment may have."""
+
+
+class NestedExperiment(NamedTuple):
+    """An experiment as seen by others that use it as a step."""
+
+    steps: tuple[ResolvedStep, ...]
+    """The experiment's steps. Empty if it is invalid, which is reported where it is defined."""
+    forbidden_fields: str = ""
+    """The comma-separated fields that it uses although only a top-level experiment may."""
+
+
+NestedExperiments = Mapping[str, NestedExperiment]
+
+
+def as_nested_experiment(spec: Mapping[str, Any], resolved: ResolvedOrchestration | None) -> NestedExperiment:
+    """Return the view of an experiment that others need in order to use it as a step."""
+    if resolved is None:
+        return NestedExperiment(())
+    forbidden = [key for key in spec if key not in _NESTED_SPEC_FIELDS]
+    conditions = ["when"] if any(step.when for step in resolved.steps) else []
+    return NestedExperiment(resolved.steps, ", ".join([*forbidden, *conditions]))
+
+
+def nested_experiment_names(spec: Mapping[str, Any]) -> set[str]:
+    """Return the names of the experiments that a raw spec uses as steps."""
+    references = (step.get("orchestration") for _, step in iter_spec_entries(spec, "steps"))
+    return {name for name in references if isinstance(name, str)}
+
+
+def expand_nested_step(
+    context: ValidationContext, step: Mapping[str, Any], nested: NestedExperiments
+) -> list[StepVariant] | None:
+    """Return the faults of each step of the experiment that a raw step refers to, or None if there is a problem."""
+    name = step["orchestration"]
+    path = (*context.path, "orchestration")
+    if extra_keys := [key for key in step if key not in _NESTING_STEP_FIELDS]:
+        context.problems.add(
+            context.origin,
+            context.path,
+            ", ".join(extra_keys),
+            FieldConflict("only name, when and else together with orchestration"),
+        )
+        return None
+    if name not in nested:
+        requirement = "a ChaosOrchestration of the same files" if nested else "one of the same files"
+        violation = UnknownReference(tuple(nested), requirement)
+        context.problems.add(context.origin, path, f"the unknown orchestration {name}", violation, word=name)
+        return None
+    experiment = nested[name]
+    if experiment.forbidden_fields:
+        actual = f"{name}, which sets {experiment.forbidden_fields}"
+        context.problems.add(
+            context.origin,
+            path,
+            actual,
+            FieldConflict("one that has only steps: everything else is set in this document"),
+        )
+        return None
+    return [StepVariant(step.faults, None) for step in experiment.steps] or None
+
+
+def embed_nested_step(name: str, step: ResolvedStep, disarm: tuple[str, ...], when: Condition | None) -> ResolvedStep:
+    """Return a step of a nested experiment as it runs in place of the outer step `name`."""
+    return replace(step, name=f"{name}: {step.name}", disarm=disarm, when=when)
+
+
+def check_step_count(context: ValidationContext, count: int) -> None:
+    """Check the number of steps after nested experiments are expanded. `context.path` is the path of the spec."""
+    if count > limits.MAX_STEPS:
+        actual = f"{count} steps, those of other orchestrations among them"
+        context.problems.add(
+            context.origin, (*context.path, "steps"), actual, SizeLimitExceeded(f"at most {limits.MAX_STEPS}")
+        )
+
+
+_MODES_FOR_PODS: Final = ("parallel", "sequential")
+
+
+def inherit_pod_targets(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a raw step with the pod targets of its spec, unless it has its own."""
+    return (
+        step
+        if any(step.get(name) for name in POD_TARGET_FIELDS)
+        else {**step, **{name: spec.get(name) for name in POD_TARGET_FIELDS}}
+    )
+
+
+def resolve_pod_rules(step: UnconditionalStep, spec: OrchestrationSpec, namespace: str) -> tuple[PodRule, ...]:
+    """Return the rules that select a step's pods. The result is empty if the step targets nodes."""
+    owner = step if step.target_pods or step.target_services else spec
+    pods = [owner.target_pods] if owner.target_pods else []
+    return tuple(selection.to_rule(namespace) for selection in [*pods, *owner.target_services])
+
+
+def check_pod_targets(
+    context: ValidationContext, spec: OrchestrationSpec, rules: Sequence[tuple[PodRule, ...]]
+) -> None:
+    """Check that the rest of the spec at `context.path` is compatible with the pod `rules` of its steps."""
+
+    def report_conflict(path: Path, actual: str, expected: str) -> None:
+        context.problems.add(context.origin, (*context.path, *path), actual, FieldConflict(expected))
+
+    if not any(rules):
+        return
+    if spec.target_nodes != TargetNodes():
+        report_conflict(("targetNodes",), "both nodes and pods", "one of them: the nodes follow from the pods")
+    if spec.coordination_mode not in _MODES_FOR_PODS:
+        report_conflict(
+            ("coordinationMode",),
+            f"{spec.coordination_mode}, and pods",
+            f"{' or '.join(_MODES_FOR_PODS)}: each pod has its node",
+        )
+    for index, step_rules in enumerate(rules):
+        if not step_rules:
+            report_conflict(
+                ("steps", index), "a step without pods among others with pods", "pods for each step, or for none"
+            )
