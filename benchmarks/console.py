@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.load import weigh
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import ListenerPolicy
+from raftchaos.api.auth import ListenerPolicy
 from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
 from raftchaos.model.loader import parse_submission

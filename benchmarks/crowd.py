@@ -30,10 +30,10 @@ from benchmarks.load import weigh
 from benchmarks.report import machine, show, table
 from raftchaos import limits
 from raftchaos._version import VERSION
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.lease_keeper import LeaseRenewer
+from raftchaos.agent.lease_renewer import LeaseRenewer
 from raftchaos.agent.registration import Registration
-from raftchaos.agent.this_peer import PeerContext
 from raftchaos.client import Client
 from raftchaos.client.ways import Credentials
 from raftchaos.clock import SystemClock

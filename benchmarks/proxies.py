@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import psutil
 
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.files import write_atomically

@@ -153,7 +153,7 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
         config_values: The contents of its configuration file.
     """
     from raftchaos.files import is_locked
-    from raftchaos.peer.disaster import inspect_directory
+    from raftchaos.peer.recovery import inspect_directory
 
     unsafe_setting = next((key for key in config_values if key not in _SAFE_PEER_SETTINGS), None)
     if unsafe_setting is not None:

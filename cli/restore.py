@@ -44,8 +44,8 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     """
     from raftchaos.clock import SystemClock
     from raftchaos.config import check_name, default_name
-    from raftchaos.peer.disaster import read_backup, restore
     from raftchaos.peer.membership import advertised_address
+    from raftchaos.peer.recovery import read_backup, restore
 
     peer_name = name or default_name()
     check_name(peer_name, "--name")

@@ -13,7 +13,7 @@ from raftchaos.errors import Refused
 from raftchaos.files import absolute_path
 
 if TYPE_CHECKING:
-    from raftchaos.peer.disaster import RecoveryCandidate
+    from raftchaos.peer.recovery import RecoveryCandidate
 
 
 @click.command("force-new-cluster")
@@ -39,7 +39,7 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
     from raftchaos.config import default_data_dir, find_local_data_dir
-    from raftchaos.peer.disaster import force_new_cluster, inspect_directory
+    from raftchaos.peer.recovery import force_new_cluster, inspect_directory
 
     folder = absolute_path(data_dir or (default_data_dir(name) if name else find_local_data_dir()))
     candidate = inspect_directory(folder)

@@ -22,7 +22,7 @@ import msgspec
 from msgspec import inspect
 
 from raftchaos.agent.data_directory import StoredIdentity
-from raftchaos.agent.kept_proxy import ProxyConfig
+from raftchaos.agent.proxy_config import ProxyConfig
 from raftchaos.analytics.recording.analytics import ChaosAnalytics, KnownFault
 from raftchaos.consensus.entries import Call, MemberChange
 from raftchaos.consensus.storage.hard_state import HardState

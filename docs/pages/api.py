@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import fields
 
-from raftchaos.api.route import Route
+from raftchaos.api.route_spec import Route
 from raftchaos.api.routes import PREFIX, ROUTES
 
 _TABLE: Final = re.compile(r"(?<=\n\|---\|---\|---\|---\|---\|\n)(\|.*\n)*")

@@ -14,12 +14,11 @@ from typing import Any, Final
 
 from raftchaos import limits, logs
 from raftchaos.agent import reconcile as decide
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.pauses import wait_for_event
-from raftchaos.agent.records import LocalRun, LocalRunPhase
-from raftchaos.agent.run_statuses import RunReporter
-from raftchaos.agent.this_peer import PeerContext
-from raftchaos.agent.waiting import StartThrottle
+from raftchaos.agent.run_status import LocalRun, LocalRunPhase, RunReporter
+from raftchaos.agent.start_throttle import StartThrottle
+from raftchaos.agent.wakeups import wait_for_event
 from raftchaos.clock import Backoff
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import RunActive, RunFinished, StartRun

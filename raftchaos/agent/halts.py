@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.agent.pauses import wait_for_event
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import wait_for_event
 from raftchaos.core.fsm.callers import CALLER, Caller, parse_forwarded_caller
 from raftchaos.core.fsm.commands import Halt, encode
 from raftchaos.core.fsm.state import HaltRecord

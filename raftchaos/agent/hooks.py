@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
 from raftchaos.core.fsm.commands import HookCalled
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.errors import RaftchaosError

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.agent.pauses import wait_for_event
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import wait_for_event
 from raftchaos.core.evaluation.evaluator import Evaluator, SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import SampleAck, SampleBatch
 from raftchaos.core.fsm.commands import Command, LeaderStarted, encode

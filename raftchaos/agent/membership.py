@@ -17,7 +17,7 @@ from collections import OrderedDict
 from typing import Any, Final, Literal, NamedTuple
 
 from raftchaos import limits
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
 from raftchaos.core.fsm.callers import CALLER, parse_forwarded_caller
 from raftchaos.core.fsm.commands import AdmitNode, RemoveNode
 from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message

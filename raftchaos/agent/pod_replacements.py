@@ -7,8 +7,8 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.agent.pauses import watch_state
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import watch_state
 from raftchaos.core.fsm.commands import ReplacePods
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.errors import RaftchaosError

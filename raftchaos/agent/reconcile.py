@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from raftchaos import limits
-from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
+from raftchaos.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import fault_keys

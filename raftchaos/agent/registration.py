@@ -10,8 +10,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.called_proxies import ProxyUsageTracker
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.proxy_manager import ProxyUsageTracker
 from raftchaos.core.fsm.commands import Command, RegisterNode, UpdateProxies, encode
 from raftchaos.core.ports.api_backend import raise_for_result
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown

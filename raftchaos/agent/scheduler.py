@@ -6,8 +6,8 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.agent.pauses import wait_for_event, watch_state
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import wait_for_event, watch_state
 from raftchaos.core.fsm.commands import FireSchedule
 from raftchaos.core.fsm.log_clock import MAX_DRIFT_SECONDS
 from raftchaos.errors import ApiServerFailed, RaftchaosError

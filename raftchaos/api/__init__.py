@@ -16,7 +16,7 @@ its types are defined in `raftchaos.model.api`.
 - `toxiproxy` serves toxiproxy's API on a separate port.
 """
 
-from raftchaos.api.feed import EventFeed
+from raftchaos.api.events import EventFeed
 from raftchaos.api.server import ApiServer
 
 __all__ = ["ApiServer", "EventFeed"]

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from raftchaos._version import VERSION
-from raftchaos.api.route import Route
+from raftchaos.api.route_spec import Route
 from raftchaos.errors import error_classes_by_code
 from raftchaos.hints import HINT_CLASSES
 from raftchaos.model.schema.json_schema import schema_of

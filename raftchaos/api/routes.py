@@ -9,24 +9,22 @@ import msgspec
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.api import (
+from raftchaos.api import events, openapi
+from raftchaos.api.context import Context
+from raftchaos.api.forward import forward_to_node
+from raftchaos.api.handlers import (
     access,
     analytics,
     backups,
     console,
     documents,
-    openapi,
-    reads,
+    mutations,
+    queries,
     reports,
-    reruns,
     scenarios,
     schedules,
-    streams,
-    writes,
 )
-from raftchaos.api.context import Context
-from raftchaos.api.other_node import forward_to_node
-from raftchaos.api.route import Route, RouteHandler
+from raftchaos.api.route_spec import Route, RouteHandler
 from raftchaos.model.api import access as access_types
 from raftchaos.model.api import analytics as analytics_types
 from raftchaos.model.api import cluster, faults, tasks
@@ -100,25 +98,25 @@ def _encoded_openapi() -> bytes:
 
 
 ROUTES: Final[tuple[Route, ...]] = (
-    _api("GET", "/status", Role.VIEWER, reads.status, cluster.ClusterStatus, query=_CONSISTENCY_QUERY),
-    _api("GET", "/nodes", Role.VIEWER, reads.nodes, cluster.Nodes, query=_CONSISTENCY_QUERY),
-    _api("GET", "/nodes/{name}", Role.VIEWER, reads.node, cluster.NodeView, query=_CONSISTENCY_QUERY),
-    _api("POST", "/nodes/{name}/drain", Role.OPERATOR, writes.drain, cluster.NodeView),
-    _api("POST", "/nodes/{name}/undrain", Role.OPERATOR, writes.undrain, cluster.NodeView),
-    _api("POST", "/nodes/{name}/promote", Role.ADMIN, writes.promote, cluster.NodeView),
-    _api("DELETE", "/nodes/{name}", Role.ADMIN, writes.remove_node, cluster.RemovalAnswer),
-    _api("GET", "/tasks", Role.VIEWER, reads.tasks, tasks.Tasks, query=_PAGE_QUERY),
-    _api("POST", "/tasks", Role.OPERATOR, writes.submit, tasks.TaskView, body=tasks.TaskBody),
-    _api("POST", "/tasks/preview", Role.VIEWER, writes.preview, tasks.PreviewAnswer, body=tasks.PreviewBody),
+    _api("GET", "/status", Role.VIEWER, queries.status, cluster.ClusterStatus, query=_CONSISTENCY_QUERY),
+    _api("GET", "/nodes", Role.VIEWER, queries.nodes, cluster.Nodes, query=_CONSISTENCY_QUERY),
+    _api("GET", "/nodes/{name}", Role.VIEWER, queries.node, cluster.NodeView, query=_CONSISTENCY_QUERY),
+    _api("POST", "/nodes/{name}/drain", Role.OPERATOR, mutations.drain, cluster.NodeView),
+    _api("POST", "/nodes/{name}/undrain", Role.OPERATOR, mutations.undrain, cluster.NodeView),
+    _api("POST", "/nodes/{name}/promote", Role.ADMIN, mutations.promote, cluster.NodeView),
+    _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.RemovalAnswer),
+    _api("GET", "/tasks", Role.VIEWER, queries.tasks, tasks.Tasks, query=_PAGE_QUERY),
+    _api("POST", "/tasks", Role.OPERATOR, mutations.submit, tasks.TaskView, body=tasks.TaskBody),
+    _api("POST", "/tasks/preview", Role.VIEWER, mutations.preview, tasks.PreviewAnswer, body=tasks.PreviewBody),
     _api("POST", "/documents/check", Role.VIEWER, documents.check, tasks.CheckAnswer, body=tasks.CheckBody),
-    _api("GET", "/tasks/{id}", Role.VIEWER, reads.task, tasks.TaskView, query=_CONSISTENCY_QUERY),
+    _api("GET", "/tasks/{id}", Role.VIEWER, queries.task, tasks.TaskView, query=_CONSISTENCY_QUERY),
     _api("GET", "/tasks/{id}/report", Role.VIEWER, reports.report, TaskReport, query=_REPORT_QUERY),
     _api("GET", "/tasks/{id}/page", Role.VIEWER, reports.page, query=_CONSISTENCY_QUERY, media="text/html"),
-    _api("POST", "/tasks/{id}/cancel", Role.OPERATOR, writes.cancel, tasks.TaskView, body=tasks.CancelBody),
-    _api("POST", "/tasks/{id}/rerun", Role.OPERATOR, reruns.rerun, tasks.TaskView, body=tasks.RerunBody),
-    _api("POST", "/tasks/{id}/pause", Role.OPERATOR, writes.pause, tasks.TaskView),
-    _api("POST", "/tasks/{id}/resume", Role.OPERATOR, writes.resume_task, tasks.TaskView),
-    _api("POST", "/tasks/{id}/approve", Role.OPERATOR, writes.approve, tasks.TaskView),
+    _api("POST", "/tasks/{id}/cancel", Role.OPERATOR, mutations.cancel, tasks.TaskView, body=tasks.CancelBody),
+    _api("POST", "/tasks/{id}/rerun", Role.OPERATOR, mutations.rerun, tasks.TaskView, body=tasks.RerunBody),
+    _api("POST", "/tasks/{id}/pause", Role.OPERATOR, mutations.pause, tasks.TaskView),
+    _api("POST", "/tasks/{id}/resume", Role.OPERATOR, mutations.resume_task, tasks.TaskView),
+    _api("POST", "/tasks/{id}/approve", Role.OPERATOR, mutations.approve, tasks.TaskView),
     _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_CONSISTENCY_QUERY),
     _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
     _api(
@@ -151,16 +149,16 @@ ROUTES: Final[tuple[Route, ...]] = (
         body=schedule_types.FreezeBody,
     ),
     _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.delete_freeze, cluster.RemovalAnswer),
-    _api("GET", "/events", Role.VIEWER, streams.events, query=_EVENTS_QUERY, media="text/event-stream"),
-    _api("GET", "/audit", Role.ADMIN, reads.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
-    _api("POST", "/halt", Role.OPERATOR, writes.halt, cluster.HaltAnswer, body=cluster.HaltBody),
-    _api("POST", "/resume", Role.ADMIN, writes.resume, cluster.ResumeAnswer, body=cluster.ResumeBody),
-    _api("GET", "/proxies", Role.VIEWER, forward_to_node(reads.proxies), faults.Proxies, query=_NODE_QUERY),
+    _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media="text/event-stream"),
+    _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
+    _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltAnswer, body=cluster.HaltBody),
+    _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeAnswer, body=cluster.ResumeBody),
+    _api("GET", "/proxies", Role.VIEWER, forward_to_node(queries.proxies), faults.Proxies, query=_NODE_QUERY),
     _api(
         "POST",
         "/proxies",
         Role.ADMIN,
-        forward_to_node(writes.add_proxy),
+        forward_to_node(mutations.add_proxy),
         faults.ProxyView,
         body=faults.ProxyBody,
         query=_NODE_QUERY,
@@ -169,7 +167,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "DELETE",
         "/proxies/{name}",
         Role.ADMIN,
-        forward_to_node(writes.remove_proxy),
+        forward_to_node(mutations.remove_proxy),
         cluster.RemovalAnswer,
         query=_NODE_QUERY,
     ),
@@ -177,11 +175,11 @@ ROUTES: Final[tuple[Route, ...]] = (
         "GET",
         "/faults/active",
         Role.VIEWER,
-        forward_to_node(reads.active_faults),
+        forward_to_node(queries.active_faults),
         faults.ObservedFaults,
         query=_NODE_QUERY,
     ),
-    _api("GET", "/faults", Role.VIEWER, reads.faults, faults.FaultTypes),
+    _api("GET", "/faults", Role.VIEWER, queries.faults, faults.FaultTypes),
     _api(
         "GET",
         "/analytics/anomalies",
@@ -255,7 +253,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         query=_NODE_QUERY,
     ),
     _api("GET", "/analytics/report/{id}", Role.VIEWER, reports.task_record, query=_RECORD_QUERY, media=OCTET_STREAM),
-    _api("POST", "/join", Role.OPEN, writes.join, cluster.JoinAnswer, body=cluster.JoinBody),
+    _api("POST", "/join", Role.OPEN, mutations.join, cluster.JoinAnswer, body=cluster.JoinBody),
     _api("GET", "/session", Role.OPEN, access.session, access_types.SessionView),
     _api("GET", "/tokens", Role.ADMIN, access.tokens, access_types.Tokens, query=_CONSISTENCY_QUERY),
     _api("POST", "/tokens", Role.ADMIN, access.create_token, access_types.IssuedToken, body=access_types.TokenBody),
@@ -282,7 +280,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/openapi.json", Role.VIEWER, _openapi),
     Route("GET", "/", Role.OPEN, console.index, media_type="text/html"),
     Route("GET", "/console/{file}", Role.OPEN, console.file, media_type=OCTET_STREAM),
-    Route("GET", "/metrics", Role.VIEWER, reads.metrics, media_type="text/plain", scraped=True),
-    Route("GET", "/healthz", Role.OPEN, reads.healthz, cluster.HealthCheck),
-    Route("GET", "/readyz", Role.OPEN, reads.readyz, cluster.HealthCheck),
+    Route("GET", "/metrics", Role.VIEWER, queries.metrics, media_type="text/plain", scraped=True),
+    Route("GET", "/healthz", Role.OPEN, queries.healthz, cluster.HealthCheck),
+    Route("GET", "/readyz", Role.OPEN, queries.readyz, cluster.HealthCheck),
 )

@@ -8,7 +8,7 @@ import ssl
 from functools import partial
 from pathlib import Path
 
-from raftchaos.api.callers import Guard, ListenerPolicy
+from raftchaos.api.auth import Guard, ListenerPolicy
 from raftchaos.api.context import Context
 from raftchaos.api.routes import ROUTES
 from raftchaos.clock import Clock

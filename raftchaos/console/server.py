@@ -14,9 +14,9 @@ from weakref import WeakSet
 
 from aiohttp import web
 
-from raftchaos.api.callers import check_same_origin
-from raftchaos.api.console import INDEX_FILE, serve_static_file
+from raftchaos.api.auth import check_same_origin
 from raftchaos.api.context import json_response
+from raftchaos.api.handlers.console import INDEX_FILE, serve_static_file
 from raftchaos.api.requests import parse_body
 from raftchaos.api.server import listen_error
 from raftchaos.client import Client

@@ -180,7 +180,7 @@ def _spawn_worker() -> socket.socket:
         control_socket, server_end = socket.socketpair()
         with server_end:
             server_fd = server_end.fileno()
-            command = starting.python_command("-m", "raftchaos.peer.reading", "--socket", str(server_fd))
+            command = starting.python_command("-m", "raftchaos.peer.validator_process", "--socket", str(server_fd))
             process = starting.start(
                 command, starting.sandbox_environment(), pass_fds=[server_fd], start_new_session=True
             )

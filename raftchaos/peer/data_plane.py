@@ -1,4 +1,7 @@
-"""Builds the components that affect other programs: the proxies, the fault executor, and the reaper."""
+"""Builds the components that affect other programs: the proxies, the fault executor, and the reaper.
+
+Lease renewals are forwarded to the proxy process, which enforces the lease's expiry by itself.
+"""
 
 from __future__ import annotations
 
@@ -8,17 +11,18 @@ from typing import Any
 
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.data_directory import StoredIdentity
-from raftchaos.agent.proxies import ProxyManager
+from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
+from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.stats.counters import Meter
 from raftchaos.faults.base import Host
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.kubernetes import NODE_LABEL
-from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
+from raftchaos.peer.toxiproxy_backend import PeerToxiproxyBackend
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 
@@ -86,3 +90,17 @@ class DataPlane:
     def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the coroutines that must run for the lifetime of the peer."""
         return self.reaper.run(), self.executor.run(), self.toxics.run()
+
+
+class ProxyLeaseListener:
+    """A lease listener that forwards renewals to the proxy process."""
+
+    def __init__(self, proxy: ProxyControl) -> None:
+        self._proxy = proxy
+
+    def on_renewed(self, end: float, epoch: int) -> None:
+        """Send the new end of the lease to the proxy process."""
+        self._proxy.set_lease(end)
+
+    def on_lapsed(self, epoch: int) -> None:
+        """Do nothing, because the proxy process detects the expiry by itself."""

@@ -23,10 +23,10 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server import reading
-from raftchaos.peer.assembly import Peer
-from raftchaos.peer.ending import await_unwrapped
-from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.membership import open_replica
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.shutdown import await_unwrapped
+from raftchaos.peer.wiring import Peer
 from raftchaos.subprocesses.starting import new_event_loop
 
 _MIN_FILE_DESCRIPTORS: Final = 4_096  # Enough for three full HTTP ports, handshakes, and all nodes.

@@ -15,7 +15,7 @@ from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.address import format_address, parse_address
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.client import Client
 from raftchaos.client.ways import Credentials
 from raftchaos.clock import Clock
@@ -28,8 +28,8 @@ from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachabl
 from raftchaos.identity.local import find_socket
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 from raftchaos.model.state.nodes import Node
-from raftchaos.peer.identity import PeerIdentity
-from raftchaos.peer.joining import join_with_token
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.security.join import join_with_token
 
 _JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
 _LOCAL_PEER_STARTUP_SECONDS: Final = 10.0  # How long to wait for the socket of a peer on the same machine.

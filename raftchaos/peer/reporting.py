@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.leader import Leader
-from raftchaos.agent.this_peer import PeerContext
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.notifiers.courier import NoticeDispatcher

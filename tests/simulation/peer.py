@@ -1,6 +1,6 @@
 """The main process of a simulated machine: one start of a peer, put together of the product's parts.
 
-It mirrors `raftchaos.peer.assembly`. Consensus with its transport and its files, the state machine, the agent with all
+It mirrors `raftchaos.peer.wiring`. Consensus with its transport and its files, the state machine, the agent with all
 its parts and the executor with its undo journal are the product's; the proxy process, the reaper process and the
 clocks are the machine's.
 """
@@ -15,17 +15,16 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos import limits
 from raftchaos.agent.agent import Agent
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.agent.dealer import SearchCoordinator
+from raftchaos.agent.explore import SearchCoordinator, TrialRelay
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
-from raftchaos.agent.lease_keeper import LeaseRenewer
+from raftchaos.agent.lease_renewer import LeaseRenewer
 from raftchaos.agent.membership import MembershipManager
-from raftchaos.agent.observer import SampleReporter
 from raftchaos.agent.registration import Registration
+from raftchaos.agent.sample_reporter import SampleReporter
 from raftchaos.agent.scheduler import Scheduler
-from raftchaos.agent.this_peer import PeerContext
-from raftchaos.agent.tickets import TrialRelay
 from raftchaos.consensus.replica import ReplicaConfig
 from raftchaos.core.fsm import version_gate
 from raftchaos.core.fsm.commands import RegisterNode
@@ -42,9 +41,9 @@ from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults.proxy import EXPLORE
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.resolved import ResolvedOrchestration
-from raftchaos.peer.ending import ShutdownMonitor
+from raftchaos.peer.api_backend import PeerBackend
 from raftchaos.peer.membership import PeerReplica, wait_for_membership
-from raftchaos.peer.services import PeerBackend
+from raftchaos.peer.shutdown import ShutdownMonitor
 from tests.simulation.effects import BURN, STRIKE, BurnFault, StrikeFault
 from tests.simulation.joining import Settings, ask_to_join
 from tests.simulation.process_loop import ProcessLoop

@@ -9,8 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.dealer import SearchCoordinator
-from raftchaos.agent.tickets import TrialRelay
+from raftchaos.agent.explore import SearchCoordinator, TrialRelay
 from raftchaos.core.explore.engine import SearchEngine
 from raftchaos.core.explore.messages import (
     Assignment,

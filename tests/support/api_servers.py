@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import ListenerPolicy
+from raftchaos.api.auth import ListenerPolicy
 from raftchaos.clock import SystemClock
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import FakePeer, ServedPeers, SharedLog

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.api.tasks_view import find_task
+from raftchaos.api.task_views import find_task
 from raftchaos.core.evaluation.samples import ProbeSource
 from raftchaos.core.fsm import commands as c
 from raftchaos.model.explanations import explain_verdict

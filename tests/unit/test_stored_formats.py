@@ -22,7 +22,7 @@ from raftchaos.errors import DataCorrupt, UnsupportedFormat
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.process.procfs import read_process
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.peer.disaster import read_backup
+from raftchaos.peer.recovery import read_backup
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from raftchaos.records import formats, sealed
 from raftchaos.records.files import read_record, write_record

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.agent.called_proxies import ProxyUsageTracker
-from raftchaos.agent.observer import SampleReporter
+from raftchaos.agent.proxy_manager import ProxyUsageTracker
+from raftchaos.agent.sample_reporter import SampleReporter
 from raftchaos.core.evaluation.samples import SampleAck, SampleBatch
 from raftchaos.core.fsm.commands import UpdateProxies
 from raftchaos.core.ports.analyst_report import AnalystReport

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.address import is_loopback
-from raftchaos.api.callers import check_same_origin
+from raftchaos.api.auth import check_same_origin
 from raftchaos.api.server import listen_error
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from raftchaos import limits
-from raftchaos.agent.records import LocalRunPhase
+from raftchaos.agent.run_status import LocalRunPhase
 from raftchaos.core.fsm.progress import slot_of
 from raftchaos.model.state.runs import RunId, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus

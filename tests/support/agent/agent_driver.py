@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos.agent.agent import Agent
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.agent.this_peer import PeerContext
 from raftchaos.clock import SystemClock
 from raftchaos.core.fsm.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
 from raftchaos.core.fsm.log_clock import LogClock

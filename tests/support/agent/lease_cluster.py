@@ -6,10 +6,10 @@ import asyncio
 from typing import Any
 
 from raftchaos import limits
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.leader import Leader, Planner
-from raftchaos.agent.lease_keeper import LeaseRenewer
+from raftchaos.agent.lease_renewer import LeaseRenewer
 from raftchaos.agent.registration import Registration
-from raftchaos.agent.this_peer import PeerContext
 from raftchaos.core.fsm.commands import Command, RegisterNode, decode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState

@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import ListenerPolicy
+from raftchaos.api.auth import ListenerPolicy
 from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
 from raftchaos.http_client import http_session

@@ -9,7 +9,7 @@ from functools import cache
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.api.reports import merge_report
+from raftchaos.api.handlers.reports import merge_report
 from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.verdict import conclude
 from raftchaos.core.fsm import run_reasons, task_summary

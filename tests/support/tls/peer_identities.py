@@ -6,7 +6,7 @@ from pathlib import Path
 
 from raftchaos.config import PeerSettings, peer_settings
 from raftchaos.identity.certificates import certificate_to_pem
-from raftchaos.peer.identity import PeerIdentity
+from raftchaos.peer.security.identity import PeerIdentity
 
 CLUSTER = "c" * 32
 NOW = 1_800_000_000.0

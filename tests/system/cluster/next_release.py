@@ -19,7 +19,7 @@ DIFFERENT = sys.argv[1]
 if DIFFERENT == "snapshot":
     limits.LOG_ENTRIES_BEFORE_SNAPSHOT = 4  # type: ignore[misc]
 
-from raftchaos.agent.this_peer import PeerContext  # noqa: E402 - after the version and the limits
+from raftchaos.agent.context import PeerContext  # noqa: E402 - after the version and the limits
 from raftchaos.cli.main import main  # noqa: E402
 from raftchaos.core.apply import dispatch as apply_dispatch  # noqa: E402
 from raftchaos.core.apply.transaction import Transaction  # noqa: E402

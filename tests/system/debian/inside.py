@@ -32,7 +32,7 @@ class Teller:
 
 
 _PARTS: Final = (
-    "import raftchaos.cli.main, raftchaos.peer.assembly, raftchaos.proxy.__main__, raftchaos.faults.reaper.main"
+    "import raftchaos.cli.main, raftchaos.peer.wiring, raftchaos.proxy.__main__, raftchaos.faults.reaper.main"
 )
 """What a peer reads as it starts: the first time takes the host's time, and is no part of any check."""
 

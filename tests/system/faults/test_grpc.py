@@ -15,7 +15,7 @@ import grpc.aio
 import pytest
 
 from raftchaos.address import format_address
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor

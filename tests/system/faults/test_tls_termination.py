@@ -19,7 +19,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.address import format_address
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError

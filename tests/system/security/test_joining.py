@@ -23,7 +23,7 @@ from raftchaos.identity.certificates import CertificateAuthority, create_csr, ke
 from raftchaos.identity.subjects import PEER, Subject, parse_subject_uri
 from raftchaos.identity.tokens import JOIN_PREFIX, new_join_token, parse_join_token
 from raftchaos.model.api.cluster import JoinBody
-from raftchaos.peer.joining import join_with_token
+from raftchaos.peer.security.join import join_with_token
 from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until

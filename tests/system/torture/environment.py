@@ -33,7 +33,7 @@ PARTS = {
     "reaper": "raftchaos.faults.reaper.main",
     "analyst": "raftchaos.analytics.analyst",
     "probes": "raftchaos.probes",
-    "reading": "raftchaos.peer.reading",
+    "reading": "raftchaos.peer.validator_process",
     "main": "cli.main peer",
 }
 """The processes of a peer, by what their command lines say."""

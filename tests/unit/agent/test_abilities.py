@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.abilities import CapabilityChecker, CapabilityRequest, CapabilityResponse, StepCapability
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.capability_check import CapabilityChecker, CapabilityRequest, CapabilityResponse, StepCapability
+from raftchaos.agent.context import PeerContext
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS
 from raftchaos.clock import SystemClock
 from raftchaos.core.fsm.log_clock import LogClock

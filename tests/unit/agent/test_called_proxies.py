@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.agent.called_proxies import ProxyUsageTracker
+from raftchaos.agent.proxy_manager import ProxyUsageTracker
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.mailbox import MessageBus
+from raftchaos.agent.message_bus import MessageBus
 from raftchaos.records.record import Count, PeerMessage, Texts
 
 

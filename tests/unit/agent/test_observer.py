@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from raftchaos.agent.observer import SampleReporter
+from raftchaos.agent.sample_reporter import SampleReporter
 from raftchaos.core.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,

@@ -12,8 +12,8 @@ from cryptography import x509
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.agent.listening import listen_on
-from raftchaos.agent.proxies import ProxyManager
+from raftchaos.agent.proxy_config import listen_on
+from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import ProxySpec
@@ -306,7 +306,7 @@ async def test_a_port_for_root_alone_is_explained(tmp_path: Path, monkeypatch: p
     def denied(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr("raftchaos.agent.listening._bind", denied)
+    monkeypatch.setattr("raftchaos.agent.proxy_config._bind", denied)
     proxies = made(tmp_path)
     await proxies.open()
     with pytest.raises(HostEnvironmentError) as caught:

@@ -22,7 +22,7 @@ from raftchaos.agent.reconcile import (
     offer_delay,
     reconcile,
 )
-from raftchaos.agent.records import EXPIRED_EPOCH, LocalRun, LocalRunPhase
+from raftchaos.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 from raftchaos.core.fsm.run_reasons import MAY_HAVE_HAPPENED, TARGET_RECOVERED
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.model.state.nodes import Node, NodeStatus

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.agent.waiting import StartThrottle
+from raftchaos.agent.start_throttle import StartThrottle
 from raftchaos.core.fsm import commands as c
 from raftchaos.model.state.resolved import SafetyLimits, TargetRule
 from raftchaos.model.state.runs import RunId

@@ -28,8 +28,8 @@ from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.model.state.events import Event, EventType
+from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
-from raftchaos.peer.recorder import AnalyticsFeed
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.records.frames import frame_receiver
 from tests.support.fakes.fake_analyst import FakeAnalyst

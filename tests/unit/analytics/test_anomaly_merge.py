@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.api.reports import anomalies_of_peers
+from raftchaos.api.handlers.reports import anomalies_of_peers
 from raftchaos.core.stats.anomaly_merge import merge_anomalies
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.records.record import to_plain

@@ -15,7 +15,7 @@ from aiohttp.http_exceptions import BadHttpMessage
 
 from raftchaos import limits
 from raftchaos.api import ApiServer
-from raftchaos.api.callers import ListenerPolicy
+from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES, Role
 from raftchaos.clock import SystemClock
 from raftchaos.errors import HostEnvironmentError, NoQuorum, error_classes_by_code, error_from_problem

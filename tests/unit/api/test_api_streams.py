@@ -74,7 +74,7 @@ async def test_the_number_of_streams_is_bounded(
 
 async def test_a_silent_stream_has_heartbeats(http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SSE_HEARTBEAT_INTERVAL", 0.05)
-    monkeypatch.setattr("raftchaos.api.streams.IDLE_CHECK_INTERVAL_SECONDS", 0.05)
+    monkeypatch.setattr("raftchaos.api.events.IDLE_CHECK_INTERVAL_SECONDS", 0.05)
     async with http.get(f"{API}/events") as response, asyncio.timeout(10):
         data = b""
         while data.count(b": still here") < 3:

@@ -16,8 +16,8 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.api import ApiServer, callers
-from raftchaos.api.callers import ListenerPolicy
+from raftchaos.api import ApiServer, auth
+from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES
 from raftchaos.client import Client, Credentials
 from raftchaos.clock import SystemClock
@@ -298,7 +298,7 @@ async def test_a_peer_may_have_a_certificate_of_its_owners_ca(
 ) -> None:
     chain = peer_files(secured.folder / "peer", secured.authority, "x")[1]
     for names, status in ((("localhost", "node-2"), 200), (("localhost", "node-9"), 401)):
-        monkeypatch.setattr(callers, "subject_of", lambda _, names=names: Subject("", PEER, names))
+        monkeypatch.setattr(auth, "subject_of", lambda _, names=names: Subject("", PEER, names))
         assert (await secured.ask("GET", f"{API}/tokens", chain=chain))[0] == status
 
 

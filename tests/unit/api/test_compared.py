@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.api.compared import fault_period
+from raftchaos.api.fault_periods import fault_period
 from raftchaos.errors import Refused
 from raftchaos.model.api.tasks import RunView, TaskView
 from tests.support.api import task_views

@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from raftchaos.api.console import STATIC_DIRECTORY
+from raftchaos.api.handlers.console import STATIC_DIRECTORY
 from raftchaos.core.fsm import commands
 from raftchaos.http_client import http_session
 from raftchaos.identity.tls import client_context

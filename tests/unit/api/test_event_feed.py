@@ -7,7 +7,7 @@ from contextlib import aclosing
 
 import pytest
 
-from raftchaos.api.feed import EventFeed
+from raftchaos.api.events import EventFeed
 from raftchaos.core.fsm.events import EventLog
 from raftchaos.core.ports.api_backend import LAST_EVENT_NUMBER, EventGap, EventId
 from raftchaos.errors import UsageError

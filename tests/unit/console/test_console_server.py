@@ -14,7 +14,7 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.api.console import STATIC_DIRECTORY
+from raftchaos.api.handlers.console import STATIC_DIRECTORY
 from raftchaos.client import Client, Credentials
 from raftchaos.console.server import ConsoleServer
 from raftchaos.console.sessions import LINK_LIFETIME_SECONDS, Sessions, is_same_user

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.api.tasks_view import find_task
+from raftchaos.api.task_views import find_task
 from raftchaos.core.apply import transitions
 from raftchaos.core.evaluation.verdict import Conclusion, conclude, step_failure
 from raftchaos.core.fsm import commands as c

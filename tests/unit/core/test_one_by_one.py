@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.api.tasks_view import find_task
+from raftchaos.api.task_views import find_task
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import ProbeSource
 from raftchaos.core.fsm import commands as c

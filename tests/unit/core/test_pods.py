@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.tasks_view import find_task
+from raftchaos.api.task_views import find_task
 from raftchaos.model.state.resolved import SafetyLimits
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.api.tasks_view import find_task
+from raftchaos.api.task_views import find_task
 from raftchaos.core.explore.participants import may_assign_trials
 from raftchaos.core.explore.retention import is_write_due
 from raftchaos.core.fsm import commands as c

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from raftchaos.address import parse_address
-from raftchaos.agent.proxies import ProxyManager
+from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults import build_fault

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.peer.disk_health import DiskHealth
+from raftchaos.peer.readiness import DiskHealth
 
 
 def folder(path: Path) -> DiskHealth:

@@ -18,7 +18,7 @@ from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.clock import SystemClock
 from raftchaos.errors import Conflict, HostEnvironmentError
 from raftchaos.model.state.nodes import Node
-from raftchaos.peer.ending import ShutdownMonitor
+from raftchaos.peer.shutdown import ShutdownMonitor
 
 _HANGS = """
 import asyncio, os, signal, time

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.model.api.faults import ObservedFault
-from raftchaos.peer.fault_look import DriftChecker
+from raftchaos.peer.drift_check import DriftChecker
 
 
 class Reader:

@@ -11,14 +11,19 @@ from typing import Any
 
 import pytest
 
-from raftchaos.agent.this_peer import PeerContext
+from raftchaos.agent.context import PeerContext
 from raftchaos.core.fsm.commands import Command, RegisterNode, TrustAuthority, encode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
-from raftchaos.peer.identity import PeerIdentity
-from raftchaos.peer.keeper import CaKeyResponse, CertificateManager, CertificateRequest, CertificateResponse
+from raftchaos.peer.security.cert_rotation import (
+    CaKeyResponse,
+    CertificateManager,
+    CertificateRequest,
+    CertificateResponse,
+)
+from raftchaos.peer.security.identity import PeerIdentity
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.tls.peer_identities import CLUSTER, FakeWallClock, certify, founder, join_cluster, peer
 from tests.support.waiting import until
@@ -174,7 +179,7 @@ async def test_a_renewal_that_fails_is_told_once_and_ends_nothing(
             before = serial(first)
             world.clock.now += DUE
             await until(lambda: len(failures) >= 5)
-        told = [record for record in caplog.records if record.name == "raftchaos.peer.keeper"]
+        told = [record for record in caplog.records if record.name == "raftchaos.peer.security.cert_rotation"]
         assert [record.getMessage().rpartition(": ")[2] for record in told] == ["no space left", "a defect"]
         assert [record.exc_info is not None for record in told] == [False, True]
         await until(lambda: serial(first) != before)

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.peer import lost_nodes
+from raftchaos.peer import orphan_cleanup
 from tests.support.waiting import until
 
 
@@ -21,9 +21,11 @@ async def test_a_peer_that_is_cut_off_takes_nobody_for_lost(monkeypatch: pytest.
         looks.append(leased)
         return leased
 
-    monkeypatch.setattr(lost_nodes, "_POLL_INTERVAL_SECONDS", 0.01)
-    monkeypatch.setattr(lost_nodes, "_revert", lambda there: reverted.append(there) or {})
-    looking = asyncio.create_task(lost_nodes.revert_for_lost_nodes("here", lambda: {"here": here, "gone": gone}, lease))
+    monkeypatch.setattr(orphan_cleanup, "_POLL_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(orphan_cleanup, "_revert", lambda there: reverted.append(there) or {})
+    looking = asyncio.create_task(
+        orphan_cleanup.revert_for_lost_nodes("here", lambda: {"here": here, "gone": gone}, lease)
+    )
     await until(lambda: len(looks) > 2)
     assert not reverted
     leased = True

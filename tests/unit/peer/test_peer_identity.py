@@ -17,7 +17,7 @@ from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused, UsageEr
 from raftchaos.identity.certificates import CertificateAuthority, create_csr, fingerprint_of, new_key, public_key_digest
 from raftchaos.identity.tokens import new_join_token
 from raftchaos.model.api.cluster import JoinBody
-from raftchaos.peer.access import AccessManager
+from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.start import JOIN_TOKEN_VARIABLE, run_peer
 from tests.support.tls.peer_identities import (
     CLUSTER,

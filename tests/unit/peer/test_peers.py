@@ -17,7 +17,7 @@ from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.errors import Busy
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.roles import Role
-from raftchaos.peer.peers import PeerFanout
+from raftchaos.peer.fanout import PeerFanout
 
 PROBLEM = b'{"code": "busy", "detail": "not\\u001b[31m now", "status": 503}'
 

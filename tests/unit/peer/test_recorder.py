@@ -14,8 +14,8 @@ from raftchaos.analytics.analyst.protocol import FROM_MAIN, FaultUpdate
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.traffic_bucket import REQUEST, TrafficBucket
 from raftchaos.model.state.events import Event, EventType
+from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
-from raftchaos.peer.recorder import AnalyticsFeed
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.records.frames import frame_receiver
 

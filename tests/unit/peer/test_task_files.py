@@ -14,8 +14,8 @@ from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSamp
 from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.resolved import ResolvedLoad
-from raftchaos.peer import task_files
-from raftchaos.peer.task_files import ReportStore
+from raftchaos.peer import report_store
+from raftchaos.peer.report_store import ReportStore
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
 from tests.support.probe_results import STATUS_503
 
@@ -115,7 +115,7 @@ async def test_a_record_that_cannot_be_made_does_not_end_the_peer(
         raise ValueError("of a kind that nobody has thought of")
 
     kept = Kept(tmp_path)
-    monkeypatch.setattr(task_files, "build_record", broken)
+    monkeypatch.setattr(report_store, "build_record", broken)
     kept.run("t")
     assert await kept.files.read("t") is None
     monkeypatch.undo()

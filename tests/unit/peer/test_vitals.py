@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from raftchaos import limits
-from raftchaos.peer.vitals import EventLoopLag
+from raftchaos.peer.readiness import EventLoopLag
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import socket
 import pytest
 
 from raftchaos import limits
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.proxy.__main__ import new_event_loop
 from raftchaos.proxy.runtime.listener import ProxyListener
 from tests.support.waiting import until

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.address import parse_address
-from raftchaos.agent.listening import listen_on
-from raftchaos.agent.proxies import ProxyManager
+from raftchaos.agent.proxy_config import listen_on
+from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, UsageError

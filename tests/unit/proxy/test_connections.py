@@ -8,7 +8,7 @@ import contextlib
 import psutil
 import pytest
 
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import UsageError
 from tests.support.proxy.process_driver import (

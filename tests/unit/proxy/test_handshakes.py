@@ -18,7 +18,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from raftchaos import limits
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.identity.stand_in import ensure_host_certificates

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.model.catalog_text import explain_no_effect

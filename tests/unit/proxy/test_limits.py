@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from raftchaos import limits
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.proxy.runtime.data_plane import DataPlane

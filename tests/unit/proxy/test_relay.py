@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import pytest
 
 from raftchaos import limits
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.console.sessions import is_same_user
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec

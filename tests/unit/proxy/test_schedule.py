@@ -8,7 +8,7 @@ import time
 import pytest
 from msgspec import convert
 
-from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxy_config import listen_on
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.base import Pulse

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 from msgspec import convert
 
-from raftchaos.agent.proxies import ProxyManager
+from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.metrics import exposition
 from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS
@@ -20,7 +20,7 @@ from raftchaos.http_client import http_session
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.schema.names import is_proxy_name
-from raftchaos.peer.caller_proxies import PeerToxiproxyBackend
+from raftchaos.peer.toxiproxy_backend import PeerToxiproxyBackend
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
 

@@ -1,0 +1,224 @@
+"""Checks that the target nodes can run the steps of a task before the task is accepted.
+
+The registry says which fault types a node supports, but only the node itself knows whether an interface or process
+exists, or whether a qdisc is in the way. Each target therefore performs a dry run of the steps.
+
+A task is refused if a target is active in the registry but does not answer; a target that is down soon ceases to be
+active. Without a quorum the check does not wait, because the next write reports that error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos import limits
+from raftchaos.agent.context import PeerContext
+from raftchaos.core.fsm.progress import ASSIGNED_MODES
+from raftchaos.core.fsm.results import clip, join_names
+from raftchaos.core.ports.components import DryRunDetails, RunExecutor
+from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
+from raftchaos.records.record import PeerMessage, Text, pack, unpack
+
+_MAX_PENDING_REQUESTS: Final = 64  # Requests from other peers that wait for an answer.
+
+
+class StepCapability(NamedTuple):
+    """The result of one node's dry run of one step."""
+
+    problem: Text | None = None
+    """The reason why the node cannot run the step, or None if it can."""
+    actions: Text = ""
+    """A description of any actions that the step's own text does not show."""
+    hint: Text | None = None
+    """Advice on how to solve the problem."""
+
+
+class CapabilityRequest(PeerMessage, frozen=True):
+    """A request to dry-run steps on the node `to`."""
+
+    id: str
+    requester: str
+    to: str
+    steps: bytes
+    """The serialized steps, which are packed only once for all recipients."""
+
+
+class CapabilityResponse(PeerMessage, frozen=True):
+    """The response to a `CapabilityRequest`, with one entry per step."""
+
+    id: str
+    to: str
+    capabilities: tuple[StepCapability, ...]
+
+
+def _step_refusal(
+    step: ResolvedStep, refusals: Mapping[str, StepCapability], *, needs_every_target: bool, target_count: int
+) -> Refused:
+    """Build the error for a step that too few targets can run, from the answers of those that cannot."""
+    if target_count == 1:
+        ((node, refusal),) = refusals.items()
+        subject = f"{node} cannot"
+        problems = refusal.problem
+    else:
+        subject = "not every target can" if needs_every_target else "no target can"
+        problems = join_names([f"{node}: {refusal.problem}" for node, refusal in refusals.items()])
+    hints = (refusal.hint for refusal in refusals.values() if refusal.hint)
+    hint = next(hints, "choose other targets, or add what is missing on those nodes")
+    return Refused(f"{subject} run the step {step.name!r}: {problems}", hint=hint)
+
+
+class CapabilityChecker:
+    """Sends and answers capability requests. The leader relays them between peers that are not connected."""
+
+    def __init__(self, peer: PeerContext, executor: RunExecutor) -> None:
+        self._peer = peer
+        self._executor = executor
+        self._responses: dict[str, asyncio.Future[tuple[StepCapability, ...]]] = {}
+        self._incoming: asyncio.Queue[CapabilityRequest] = asyncio.Queue(_MAX_PENDING_REQUESTS)
+        peer.bus.register(CapabilityRequest, self._on_request)
+        peer.bus.register(CapabilityResponse, self._on_response)
+
+    async def wait_until_healthy(self, names: Sequence[str]) -> None:
+        """Wait until none of these nodes is degraded, for at most `limits.WELL_WAIT` seconds.
+
+        Nodes are usually degraded only briefly, which should not force a caller to submit again. If a node stays
+        degraded, the next write is refused.
+        """
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(limits.NODE_RECOVERY_TIMEOUT):
+                while any(self._is_expected_to_respond(name, NodeStatus.DEGRADED) for name in names):  # noqa: ASYNC110 - see CAN_LOOK
+                    await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
+
+    async def check(self, orchestration: ResolvedOrchestration, nodes: Sequence[str]) -> DryRunDetails:
+        """Check that the nodes can run the steps, and return the actions that each step would take on each node.
+
+        If the mode assigns steps to nodes, one capable node per step is enough. Otherwise all targets must be capable,
+        or, for a step that targets pods, all nodes that host those pods.
+
+        Raises:
+            Refused: If too few nodes can run a step. The message gives their reasons.
+        """
+        capabilities = await self.query(orchestration.steps_for_nodes, nodes)
+        needs_every_target = orchestration.mode not in ASSIGNED_MODES
+        for step_index, step in enumerate(orchestration.steps):
+            by_node = {
+                node: capabilities[node][step_index]
+                for node in sorted(step.nodes or capabilities)
+                if node in capabilities
+            }
+            refusals = {node: capability for node, capability in by_node.items() if capability.problem is not None}
+            if refusals and (needs_every_target or len(refusals) == len(nodes)):
+                raise _step_refusal(step, refusals, needs_every_target=needs_every_target, target_count=len(nodes))
+        return tuple(
+            {node: steps[index].actions for node, steps in sorted(capabilities.items()) if steps[index].actions}
+            for index in range(len(orchestration.steps))
+        )
+
+    async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:
+        """Return each node's capability for each step, waiting at most `limits.CAN_WAIT` seconds.
+
+        An active node that does not answer counts as incapable. Silent nodes are omitted if they are known to be down
+        or if there is no quorum.
+        """
+        packed_steps = pack(steps)
+        capabilities = {self._peer.name: await self._dry_run_steps(steps)} if self._peer.name in nodes else {}
+        recipients = {self._peer.request_ids.next(): node for node in nodes if node != self._peer.name}
+        self._responses |= {request_id: asyncio.get_running_loop().create_future() for request_id in recipients}
+        try:
+            async with asyncio.timeout(limits.CAPABILITY_TIMEOUT):
+                await asyncio.gather(
+                    *(self._query_node(request_id, node, packed_steps) for request_id, node in recipients.items())
+                )
+        except TimeoutError:
+            pass  # Silent nodes are reported below.
+        finally:
+            responses = {node: self._responses.pop(request_id) for request_id, node in recipients.items()}
+        for node, response in responses.items():
+            if response.done() and not response.cancelled() and len(response.result()) == len(steps):
+                capabilities[node] = response.result()
+            elif self._is_expected_to_respond(node):
+                timed_out = StepCapability(f"it is active, but did not respond within {limits.CAPABILITY_TIMEOUT:g} s")
+                capabilities[node] = (timed_out,) * len(steps)
+        return capabilities
+
+    async def _query_node(self, request_id: str, node: str, steps: bytes) -> None:
+        """Send a request as soon as the node is reachable, and wait as long as a response can be expected."""
+        message = CapabilityRequest(request_id, self._peer.name, node, steps)
+        response = self._responses[request_id]
+        sent = False
+        while not response.done() and self._is_expected_to_respond(node):
+            sent = sent or self._send(node, message)
+            await asyncio.wait([response], timeout=limits.CAPABILITY_POLL_INTERVAL)
+
+    def _is_expected_to_respond(self, node: str, node_status: NodeStatus = NodeStatus.ACTIVE) -> bool:
+        """Return whether the node has this status, and a quorum exists that would correct an outdated status."""
+        status = self._peer.log.status()
+        registered = self._peer.state.nodes.get(node)
+        return (
+            registered is not None
+            and registered.status is node_status
+            and status.quorum.has_quorum
+            and status.leader is not None
+        )
+
+    async def _dry_run_steps(self, steps: Sequence[ResolvedStep]) -> tuple[StepCapability, ...]:
+        return tuple([await self._dry_run_step(step) for step in steps])
+
+    async def _dry_run_step(self, step: ResolvedStep) -> StepCapability:
+        try:
+            actions = await self._executor.dry_run(step)
+        except RaftchaosError as error:
+            problem = clip(str(error).replace("\n", " "), limits.MAX_REASON_LENGTH)
+            return StepCapability(
+                problem, hint=clip(str(error.hint), limits.MAX_REASON_LENGTH) if error.has_specific_hint else None
+            )
+        return StepCapability(actions=clip("; ".join(actions), limits.MAX_REASON_LENGTH))
+
+    def _send(self, node: str, message: CapabilityRequest | CapabilityResponse) -> bool:
+        """Send a message directly or else through the leader, and return whether it was sent."""
+        leader = self._peer.log.status().leader
+        return self._peer.bus.send(node, message) or (
+            leader not in (None, self._peer.name) and self._peer.bus.send(str(leader), message)
+        )
+
+    def _on_request(self, sender: str, message: CapabilityRequest) -> None:
+        if message.to != self._peer.name:
+            self._forward(message)
+            return
+        with contextlib.suppress(asyncio.QueueFull):  # The requester treats a missing response as "unknown".
+            self._incoming.put_nowait(message)
+
+    async def run(self) -> None:
+        """Answer requests until cancelled, with several workers so that a hanging lookup delays only one response."""
+        async with asyncio.TaskGroup() as group:
+            for _ in range(limits.MAX_TARGET_LOOKUPS):
+                group.create_task(self._serve_requests())
+
+    async def _serve_requests(self) -> None:
+        while True:
+            message = await self._incoming.get()
+            try:
+                steps = unpack(message.steps, list[ResolvedStep])
+            except ValueError:  # The request is corrupt or comes from another release.
+                continue
+            self._send(
+                message.requester, CapabilityResponse(message.id, message.requester, await self._dry_run_steps(steps))
+            )
+
+    def _on_response(self, sender: str, message: CapabilityResponse) -> None:
+        if message.to != self._peer.name:
+            self._forward(message)
+            return
+        future = self._responses.get(message.id)
+        if future is not None and not future.done():
+            future.set_result(message.capabilities)
+
+    def _forward(self, message: CapabilityRequest | CapabilityResponse) -> None:
+        """Relay a message between two other peers. Only the leader does so, which prevents forwarding loops."""
+        if self._peer.log.status().role == "leader":
+            self._peer.bus.send(message.to, message)

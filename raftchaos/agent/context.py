@@ -1,0 +1,63 @@
+"""The context that all components of a peer share: its identity, and its access to the cluster."""
+
+from __future__ import annotations
+
+from raftchaos.agent.message_bus import MessageBus
+from raftchaos.core.fsm.callers import CALLER
+from raftchaos.core.fsm.commands import Command, encode
+from raftchaos.core.fsm.dedup import RequestIdGenerator
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.ports.api_backend import raise_for_result
+from raftchaos.core.ports.components import ProposalResult, ReplicatedLog
+from raftchaos.core.stats.counters import Meter
+from raftchaos.model.state.nodes import Node
+
+
+class PeerContext:
+    """The identity, replicated log and state, clock and message bus of one start of a peer."""
+
+    def __init__(
+        self,
+        name: str,
+        incarnation: int,
+        directory: str,
+        *,
+        log: ReplicatedLog,
+        machine: ReplicatedState,
+        clock: LogClock,
+        meter: Meter | None = None,
+    ) -> None:
+        """Create the context. `incarnation` identifies this start, and `directory` is the data directory's ID."""
+        self.name = name
+        self.incarnation = incarnation
+        self.directory = directory
+        self.log = log
+        self.machine = machine
+        self.clock = clock
+        self.meter = meter or Meter()
+        self.bus = MessageBus(log)
+        self.request_ids = RequestIdGenerator(name, incarnation)
+
+    @property
+    def state(self) -> ClusterState:
+        """The latest applied cluster state."""
+        return self.machine.state
+
+    @property
+    def node(self) -> Node | None:
+        """This peer's registry entry, or None if the entry does not belong to this incarnation."""
+        node = self.state.nodes.get(self.name)
+        is_current = node is not None and (node.incarnation, node.directory) == (self.incarnation, self.directory)
+        return node if is_current else None
+
+    async def propose(self, command: Command, request_id: str = "") -> ProposalResult:
+        """Propose a command on behalf of the current caller. Raises `NoQuorum`, `Busy` or `OutcomeUnknown`."""
+        return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
+
+    async def write(self, command: Command, request_id: str = "") -> ProposalResult:
+        """Propose a command like `propose`, but also raise the cluster's error if it rejects the command."""
+        outcome = await self.propose(command, request_id)
+        raise_for_result(outcome.result)
+        return outcome

@@ -1,0 +1,236 @@
+"""Connects the search for weak spots to the cluster, on the leader and on the nodes.
+
+On the leader, `SearchCoordinator` feeds the nodes' trial reports to a `SearchEngine`, answers each with an assignment
+of new trials, and writes the findings to the log. An engine lives for one term; the next leader creates a new one from
+the logged findings.
+
+On each node, `TrialRelay` sends the proxies' reports to the leader and passes its assignments to the proxies.
+Nothing is acknowledged or resent: a lost report only costs some evidence, and an assignment expires by itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import wait_for_event, watch_state
+from raftchaos.core.explore.engine import SearchEngine
+from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
+from raftchaos.core.explore.participants import may_assign_trials
+from raftchaos.core.explore.retention import MIN_WRITE_INTERVAL_SECONDS, is_write_due
+from raftchaos.core.fsm import run_reasons
+from raftchaos.core.fsm.commands import EndSearch, LeaderCommand, RecordFindings, encode
+from raftchaos.core.ports.components import ProxyControl
+from raftchaos.errors import RaftchaosError
+from raftchaos.model.state.runs import RunId, RunStatus
+from raftchaos.model.state.tasks import Task
+from raftchaos.records.record import Count, PeerMessage
+
+_REPORT_INTERVAL_SECONDS: Final = 0.25
+
+LOGGER = logging.getLogger(__name__)
+
+
+class TrialReportMessage(PeerMessage, frozen=True):
+    """A node's observations for one task since its previous report."""
+
+    task: str
+    incarnation: Count
+    report: TrialReport
+
+
+class AssignmentMessage(PeerMessage, frozen=True):
+    """The leader's reply to a trial report."""
+
+    task: str
+    term: Count
+    assignment: Assignment
+
+
+class TrialRelay:
+    """Relays reports and assignments between this node's proxies and the leader while a search is active here."""
+
+    def __init__(self, peer: PeerContext, proxy: ProxyControl) -> None:
+        self._peer = peer
+        self._proxy = proxy
+        self._runs: dict[str, RunId] = {}  # This and the next three are keyed by task.
+        self._pending_assignments: dict[str, Assignment] = {}  # The newest assignment waits here for the proxies.
+        # These trials were replaced before they reached the proxies.
+        self._skipped_trials: dict[str, tuple[int, ...]] = {}
+        self._unsent_reports: dict[str, TrialReport] = {}
+        self._last_runs: object = None  # This detects cheaply that the runs have not changed.
+        self._wake = asyncio.Event()
+        peer.bus.register(AssignmentMessage, self._on_assignment)
+        peer.log.on_applied(self._refresh_runs)
+
+    async def run(self) -> None:
+        """Send reports and deliver assignments, until canceled."""
+        next_report_at = 0.0
+        while True:
+            self._wake.clear()
+            report_is_due = self._peer.clock.boot() >= next_report_at
+            if report_is_due:
+                next_report_at = self._peer.clock.boot() + _REPORT_INTERVAL_SECONDS
+            for task, run in self._runs.items():
+                if report_is_due or task in self._pending_assignments:
+                    await self._exchange(run)
+                if report_is_due:
+                    self._send_report(task)
+            await wait_for_event(
+                self._wake, max(next_report_at - self._peer.clock.boot(), 0.001) if self._runs else None
+            )
+
+    def _refresh_runs(self) -> None:
+        state = self._peer.state
+        if state.runs is self._last_runs:
+            return
+        self._last_runs = state.runs
+        runs = {
+            run_id.task: run_id
+            for run_id, run in state.runs.items()
+            if (run.node, run.incarnation, run.status) == (self._peer.name, self._peer.incarnation, RunStatus.ACTIVE)
+            and state.tasks[run_id.task].orchestration.explore is not None
+            and not state.tasks[run_id.task].orchestration.is_sequential_exploration
+        }
+        if runs != self._runs:
+            self._runs = runs
+            self._pending_assignments = {
+                task: assignment for task, assignment in self._pending_assignments.items() if task in runs
+            }
+            self._skipped_trials = {task: numbers for task, numbers in self._skipped_trials.items() if task in runs}
+            self._unsent_reports = {task: report for task, report in self._unsent_reports.items() if task in runs}
+            self._wake.set()
+
+    async def _exchange(self, run: RunId) -> None:
+        try:
+            report = await self._proxy.exchange_trials(f"{run}#0", self._pending_assignments.pop(run.task, None))
+        except RaftchaosError as error:  # The executor notices if the data plane has lost the run.
+            LOGGER.debug("the proxies sent no trial report for run=%s: %s", run, error)
+            return
+        report = replace(report, unused=report.unused + self._skipped_trials.pop(run.task, ()))
+        unsent = self._unsent_reports.get(run.task)
+        self._unsent_reports[run.task] = report if unsent is None else merge_reports([unsent, report])
+
+    def _send_report(self, task: str) -> None:
+        report = self._unsent_reports.pop(task, None)
+        leader = self._peer.log.status().leader
+        if report is not None and leader is not None:
+            self._peer.bus.send(leader, TrialReportMessage(task, self._peer.incarnation, report))
+
+    def _on_assignment(self, sender: str, message: AssignmentMessage) -> None:
+        status = self._peer.log.status()
+        if (sender, message.term) == (status.leader, status.term) and message.task in self._runs:
+            if (
+                stale := self._pending_assignments.get(message.task)
+            ) is not None:  # A busy node receives several at once.
+                numbers = (token.number for endpoint in stale.endpoints for token in endpoint.tokens)
+                self._skipped_trials[message.task] = (*self._skipped_trials.get(message.task, ()), *numbers)
+            self._pending_assignments[message.task] = message.assignment
+            self._wake.set()
+
+
+_POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
+_MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1
+"""Only the first of a burst of reports is answered, because a second assignment would replace the first unused."""
+
+
+@dataclass(slots=True)
+class _ActiveSearch:
+    """A search that this peer leads. Times are in seconds of its boot clock."""
+
+    term: int
+    engine: SearchEngine
+    checked_at: float
+    written_at: float
+    dirty: bool = False
+    """Whether the findings may have changed since they were last written."""
+    next_assignment_at: dict[str, float] = field(default_factory=dict)
+
+
+class SearchCoordinator:
+    """Runs the searches while this peer is the leader, and is idle otherwise."""
+
+    def __init__(self, peer: PeerContext, *, acting: Callable[[], bool]) -> None:
+        """Create the coordinator. `acting` returns whether this peer leads and has applied all earlier findings."""
+        self._peer = peer
+        self._acting = acting
+        self._searches: dict[str, _ActiveSearch] = {}
+        self._wake = watch_state(peer, lambda state: None)
+        peer.bus.register(TrialReportMessage, self._on_report)
+
+    async def run(self) -> None:
+        """Write the findings of all searches to the log, until canceled."""
+        while True:
+            self._wake.clear()
+            state = self._peer.state
+            term = state.term if self._acting() else None
+            self._searches = {
+                task_id: search
+                for task_id, search in self._searches.items()
+                if task_id in state.tasks and search.term == term
+            }
+            for task_id, search in self._searches.items():
+                with self._contain_errors(task_id):
+                    self._write_findings(state.tasks[task_id], search)
+            await wait_for_event(self._wake, _POLL_INTERVAL_SECONDS if self._searches else None)
+
+    def _on_report(self, sender: str, report: TrialReportMessage) -> None:
+        state = self._peer.state
+        task = state.tasks.get(report.task)
+        node = state.nodes.get(sender)
+        if task is None or node is None or node.incarnation != report.incarnation or sender not in task.targets:
+            return
+        if task.orchestration.explore is None or task.orchestration.is_sequential_exploration or not self._acting():
+            return
+        # The log's clock may be set back, and a search only measures durations, so it uses the boot clock.
+        now = self._peer.clock.boot()
+        with self._contain_errors(task.id):
+            search = self._searches.get(task.id)
+            if search is None or search.term != state.term:
+                engine = SearchEngine(
+                    task.orchestration.explore, task.orchestration.seed, state.term, task.searched.findings
+                )
+                search = self._searches[task.id] = _ActiveSearch(state.term, engine, now, now)
+                self._wake.set()
+            search.engine.on_report(int(now * 1000), sender, report.report)
+            search.dirty = True
+            due = now >= search.next_assignment_at.get(sender, now)
+            if due and may_assign_trials(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
+                search.next_assignment_at[sender] = now + _MIN_ASSIGNMENT_INTERVAL_SECONDS
+                self._peer.bus.send(
+                    sender,
+                    AssignmentMessage(task.id, search.term, search.engine.next_assignment(int(now * 1000), sender)),
+                )
+
+    def _write_findings(self, task: Task, search: _ActiveSearch) -> None:
+        now = self._peer.clock.boot()
+        if not search.dirty or now - search.checked_at < MIN_WRITE_INTERVAL_SECONDS:
+            return
+        search.checked_at = now
+        search.dirty = False
+        findings = search.engine.findings()
+        if is_write_due(task, findings, now - search.written_at) and self._propose(
+            RecordFindings(search.term, task.id, findings)
+        ):
+            search.written_at = now
+        else:
+            search.dirty = findings != task.searched.findings
+
+    @contextmanager
+    def _contain_errors(self, task: str) -> Iterator[None]:
+        """End a search that raises an exception. A crash of the peer would repeat on each following leader."""
+        try:
+            yield
+        except Exception:  # The peer must survive a bug in the search.
+            LOGGER.exception("a bug in raftchaos ends the search of task=%s", task)
+            self._propose(EndSearch(self._peer.state.term, task, run_reasons.DEFECT))
+
+    def _propose(self, command: LeaderCommand) -> bool:
+        return self._peer.log.propose_as_leader(self._peer.request_ids.next(), encode(command), command.term)

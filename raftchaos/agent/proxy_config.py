@@ -1,0 +1,234 @@
+"""The stored configuration of a proxy, and its validation.
+
+The module also resolves listen addresses and creates the listening sockets of proxies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import socket
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from raftchaos import limits
+from raftchaos.address import (
+    HTTPS,
+    format_address,
+    is_ip_address,
+    is_loopback,
+    parse_address,
+    parse_port_range,
+    parse_service,
+)
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
+from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.identity.tls_services import check_upstream_tls_files
+from raftchaos.identity.tls_termination import check_certificate
+from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
+
+_LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
+"""Hosts that a client or listener on this machine treats as 127.0.0.1."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProxyConfig:
+    """The configuration of a proxy, as stored in the data directory."""
+
+    name: str
+    asked: str
+    """The requested listen address, whose port may be 0."""
+    listen: str
+    """The actual listen address."""
+    upstream: str
+    certificate: str = ""
+    """See `TlsFiles` for this field and the next four."""
+    key: str = ""
+    ca: str = ""
+    client_certificate: str = ""
+    tls: str = ""
+    called: str = ""
+    """The proxy's name in the toxiproxy API, or empty if it was neither created nor moved through that API."""
+    own_certificate: str = ""
+    """See `ProxyRecord` for this field and the next."""
+    cluster: str = ""
+
+    @property
+    def server_proxies(self) -> dict[str, str]:
+        """The listen addresses, by proxy name, of the extra proxies for the servers of a clustered upstream."""
+        if not self.cluster:
+            return {}
+        host, ports = parse_port_range(self.cluster)
+        return {f"{self.name}-{number}": format_address(host, port) for number, port in enumerate(ports, 1)}
+
+    @property
+    def tls_files(self) -> TlsFiles:
+        """The proxy's TLS settings."""
+        return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
+
+    def to_record(self) -> ProxyRecord:
+        """Return the proxy as the API shows it, without statistics."""
+        certificates = self.certificate, self.own_certificate
+        return ProxyRecord(self.name, self.listen, self.upstream, None, *certificates, self.called, self.cluster)
+
+
+def validate_proxy(config: ProxyConfig) -> None:
+    """Raise `UsageError` if a name, address or certificate is invalid. This reads the proxy's TLS files."""
+    listen = config.listen
+    upstream = config.upstream
+    files = config.tls_files
+    for name in (config.name, *config.server_proxies):
+        if not is_proxy_name(name):
+            raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
+    if config.cluster and files.certificate == AUTO_CERTIFICATE:
+        raise UsageError(
+            f"found the certificate {AUTO_CERTIFICATE} for a cluster, expected a file: its servers have many names"
+        )
+    listen_host, listen_port = parse_address(listen, any_port=True)
+    upstream_host, upstream_port, https = parse_service(upstream)
+    if listen_port == upstream_port and _LOOPBACK_ALIASES.get(listen_host, listen_host) == _LOOPBACK_ALIASES.get(
+        upstream_host, upstream_host
+    ):
+        raise UsageError(
+            f"found {listen} as the address of both the proxy and its service, expected two different ones"
+        )
+    if files.tls:
+        _validate_inner_tls(config)
+    if files.certificate != AUTO_CERTIFICATE:
+        check_certificate(files.certificate, files.key)
+    elif files.key or not https or is_ip_address(upstream_host):
+        raise UsageError(
+            f"found the certificate {AUTO_CERTIFICATE} for {upstream}, expected https:// and a host name, without a key"
+        )
+    elif not is_loopback(listen_host) or listen_port != upstream_port:
+        raise UsageError(
+            f"found {listen}, expected a loopback address with the port {upstream_port}, "
+            f"such as 127.1.0.1:{upstream_port}",
+            hint=f"`raftchaos exec` lets programs find {upstream_host} at the proxy, "
+            "always with the port of the service",
+        )
+    if https:
+        check_upstream_tls_files(files.ca, files.client_certificate)
+    elif files.ca or files.client_certificate:
+        raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
+
+
+def _validate_inner_tls(config: ProxyConfig) -> None:
+    tls = config.tls
+    if tls not in INNER_TLS_MODES:
+        raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS_MODES)}")
+    if config.cluster or config.upstream.startswith(HTTPS):
+        upstream = "a cluster" if config.cluster else config.upstream
+        raise UsageError(f"found tls {tls} for {upstream}, expected it only for HOST:PORT of one PostgreSQL or MySQL")
+    if tls == "refuse" and config.certificate:
+        raise UsageError("found tls refuse with a certificate, expected none; starttls would use it")
+    if tls == "starttls" and config.certificate in ("", AUTO_CERTIFICATE):
+        raise UsageError(
+            "found tls starttls without the file of a certificate, expected certificate and key",
+            hint="for clients that only require TLS any will do: "
+            "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`",
+        )
+
+
+T = TypeVar("T")
+
+
+async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
+    """Call a function that resolves `address`, in a thread if it has a host name, whose lookup may take seconds."""
+    if is_ip_address(parse_address(address, any_port=True)[0]):
+        return function(*arguments)
+    return await asyncio.to_thread(function, *arguments)
+
+
+def listen_on(address: str) -> socket.socket:
+    """Return a non-blocking listening socket. At `[::]` it also accepts IPv4.
+
+    Raises:
+        HostEnvironmentError: If that fails. Unless resolution failed, the details hold the numeric `address` and the
+            system's `reason`.
+    """
+    family, sockaddr = resolve_listen_address(address)
+    sock = None
+    try:
+        sock = _bind(family, sockaddr)
+        if sockaddr[1] == 0:
+            # Bind again, explicitly, to the port that the kernel chose. Only an explicitly bound port stays reserved
+            # while the socket is not listening, as during the fault `connection_refused`.
+            with sock:
+                sock = _bind(family, sock.getsockname())
+        sock.listen(limits.PROXY_BACKLOG)
+        sock.setblocking(False)
+    except OSError as error:
+        if sock is not None:
+            sock.close()
+        reason = error.strerror or str(error)
+        hint = "choose an address that this machine has; to list them: `ip -brief address`"
+        if error.errno == errno.EADDRINUSE:
+            hint = (
+                f"choose another port, or end the process that has it; to find that: `ss -ltnp sport = :{sockaddr[1]}`"
+            )
+        elif error.errno == errno.EACCES:
+            hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
+        raise HostEnvironmentError(
+            f"cannot listen on {address}: {reason}",
+            hint=hint,
+            details={"address": format_socket_address(sockaddr), "reason": reason},
+        ) from error
+    return sock
+
+
+SocketAddress = tuple[Any, ...]
+"""A numeric address in the form that `socket.bind` takes."""
+
+
+def resolve_listen_address(address: str) -> tuple[int, SocketAddress]:
+    """Return the address family and socket address for `HOST:PORT`. Raises `HostEnvironmentError`."""
+    host, port = parse_address(address, any_port=True)
+    if host == "::" and not _has_ipv6():
+        host = "0.0.0.0"
+    try:
+        candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot listen on {address}: {error.strerror or error}") from error
+    # Prefer IPv4: `localhost` also resolves to ::1, but users mean the address on which services listen.
+    family, _, _, _, sockaddr = min(candidates, key=lambda candidate: candidate[0] != socket.AF_INET)
+    return family, sockaddr
+
+
+def _has_ipv6() -> bool:
+    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6):
+        return True
+    return False
+
+
+def _bind(family: int, sockaddr: SocketAddress) -> socket.socket:
+    """Return a socket that is bound to the address. Raises `OSError`."""
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sock.bind(sockaddr)
+    except OSError:
+        sock.close()
+        raise
+    return sock
+
+
+def format_socket_address(sockaddr: SocketAddress) -> str:
+    """Format a socket address as `HOST:PORT`."""
+    return format_address(*sockaddr[:2])
+
+
+def bound_address(sock: HasFileno) -> str:
+    """Return the `HOST:PORT` to which a socket is bound."""
+    duplicate = socket.socket(fileno=os.dup(sock.fileno()))
+    try:
+        return format_socket_address(duplicate.getsockname())
+    finally:
+        duplicate.close()

@@ -1,0 +1,483 @@
+"""Manages the proxies of this node: their stored configuration and their listening sockets.
+
+The main process owns each socket and passes a copy to the proxy process, so that a restart of that process drops
+connections but keeps the port. A restarted main process takes the sockets back from a proxy process that survived.
+
+In this module, a *cluster* is an upstream with several servers, such as Kafka. It has one primary proxy, and one
+*server proxy* for each server.
+
+The registry also lists the proxies that have clients, so that the cluster knows the impact of a lost peer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.address import HTTPS, parse_address, parse_service
+from raftchaos.agent.proxy_config import (
+    ProxyConfig,
+    bound_address,
+    call_resolving,
+    format_socket_address,
+    listen_on,
+    resolve_listen_address,
+    validate_proxy,
+)
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.core.ports.components import HasFileno, ProxyControl
+from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
+from raftchaos.core.stats.traffic_bucket import BucketArrivals
+from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError
+from raftchaos.hints import InspectWith
+from raftchaos.identity.stand_in import ensure_host_certificates
+from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.records import formats
+from raftchaos.records.files import read_record, write_record
+
+log = logging.getLogger(__name__)
+
+
+class ProxyManager:
+    """The proxies of this node. All methods must be called on the event loop's thread."""
+
+    def __init__(
+        self,
+        data_dir: Path,
+        *,
+        control: ProxyControl,
+        in_use: Callable[[str], bool] = lambda target: False,
+        on_change: Callable[[], None] = lambda: None,
+        forbidden_ports: Iterable[int] = (),
+    ) -> None:
+        """Load the stored proxies, without starting them.
+
+        Args:
+            data_dir: The peer's data directory.
+            control: The client of the proxy process.
+            in_use: Returns whether a run uses a target such as `proxy:payments`.
+            on_change: Called when a proxy is added or removed.
+            forbidden_ports: Passed on to `ClusterSpec`.
+
+        Raises:
+            DataCorrupt: If the file of proxies is damaged.
+        """
+        self._file = data_dir / "proxies.msgpack"
+        self._certificates = data_dir / "certificates"
+        self._control = control
+        self._forbidden_ports = tuple(sorted(forbidden_ports))
+        self._in_use = in_use
+        self._on_change = on_change
+        self._configs: dict[str, ProxyConfig] = self._read()
+        self._unavailable: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
+        self._sockets: dict[str, HasFileno] = {}
+        self._lock = asyncio.Lock()
+
+    def names(self) -> tuple[str, ...]:
+        """Return the sorted names of all proxies, including server proxies."""
+        return tuple(
+            sorted(name for config in self._configs.values() for name in (config.name, *config.server_proxies))
+        )
+
+    def problems(self) -> list[str]:
+        """Return a message for each stored proxy that could not listen at startup."""
+        return [
+            f"the proxy {name} does not serve: free its port and restart the peer, or `raftchaos proxy remove {name}`"
+            for name in self._unavailable
+        ]
+
+    def clusters(self) -> dict[str, tuple[str, ...]]:
+        """Return the names of each cluster's server proxies, keyed by the name of its primary proxy."""
+        return {name: tuple(config.server_proxies) for name, config in list(self._configs.items()) if config.cluster}
+
+    def names_with_own_certificate(self) -> frozenset[str]:
+        """Return the names of the proxies whose certificates this peer generates."""
+        return frozenset(name for name, config in self._configs.items() if config.certificate == AUTO_CERTIFICATE)
+
+    def matches(self, name: str, listen: str, upstream: str) -> bool:
+        """Return whether the proxy exists with these addresses. `listen` may be the actual or the requested address."""
+        config = self._configs.get(name)
+        return config is not None and listen in (config.asked, config.listen) and upstream == config.upstream
+
+    async def open(self, configured: Iterable[tuple[str, ...]] = ()) -> None:
+        """Start the stored proxies and the configured ones, which take precedence.
+
+        If another program has taken the port of a proxy that is only stored, the other proxies start without it.
+
+        Args:
+            configured: Tuples of name, listen address, upstream, the fields of `TlsFiles`, and cluster.
+
+        Raises:
+            HostEnvironmentError: If a configured proxy cannot listen on its address.
+            UsageError: If an entry is invalid.
+        """
+        configured_names = set()
+        async with self._lock:
+            inherited = await self._control.take_sockets()
+            try:
+                for name, listen, upstream, *options in configured:
+                    tls_field_count = len(TlsFiles._fields)
+                    files = TlsFiles(*options[:tls_field_count])
+                    cluster = "".join(options[tls_field_count:])
+                    config = ProxyConfig(name, listen, listen, upstream, *files, cluster=cluster)
+                    await asyncio.to_thread(validate_proxy, config)
+                    configured_names.add(name)
+                    await self._configure(config, inherited)
+                if len(self.names()) > limits.MAX_PROXIES:
+                    raise UsageError(f"found {len(self.names())} proxies, at most {limits.MAX_PROXIES} are allowed")
+                if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
+                    raise UsageError(f"found the proxy {duplicates[0]}, which is the name of a part of a cluster, too")
+                for name in sorted(self._configs):
+                    try:
+                        await self._start(self._configs[name], inherited)
+                    except HostEnvironmentError as error:
+                        if name in configured_names:
+                            raise
+                        self._unavailable[name] = self._configs.pop(name)
+                        log.warning("%s; %s", self.problems()[-1], error)
+            finally:
+                for name, sock in inherited.items():  # The unclaimed sockets belong to removed proxies.
+                    sock.close()
+                    if name not in self._sockets:
+                        await self._control.remove_proxy(name)
+            await self._write()
+
+    async def _configure(self, configured: ProxyConfig, inherited: Collection[str]) -> None:
+        """Replace a stored proxy with the configured one if they differ."""
+        stored = self._configs.get(configured.name)
+        if stored is not None and replace(stored, listen=configured.listen) == configured:
+            return
+        if stored is not None and stored.name in inherited and (stored.cluster or configured.cluster):
+            await self._stop(stored)
+        if stored is None or stored.upstream != configured.upstream:
+            await self._forget_servers(configured)
+        self._configs[configured.name] = configured
+
+    async def would_move(self, name: str, listen: str, upstream: str) -> bool:
+        """Return whether these addresses differ from the proxy's, after resolving `listen`.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            UsageError: If `listen` is invalid.
+            HostEnvironmentError: If its host cannot be resolved.
+        """
+        parse_address(listen, any_port=True)
+        _, sockaddr = await call_resolving(listen, resolve_listen_address, listen)
+        config = self._require(name)
+        return (format_socket_address(sockaddr), upstream) != (config.listen, config.upstream)
+
+    async def add(
+        self, name: str, listen: str, upstream: str, *files: str, called: str = "", cluster: str = "", keep: bool = True
+    ) -> ProxyConfig:
+        """Start a proxy and store it. Repeating the same request has no effect.
+
+        Args:
+            files: The fields of `TlsFiles`. The files are reloaded whenever they change.
+            called: The proxy's name in the toxiproxy API.
+            cluster: See `ProxyRecord`.
+            keep: If false, the proxy is not written to disk until the next `save`.
+
+        Raises:
+            UsageError: If a name, address or certificate is invalid.
+            Conflict: If a proxy of this name exists with other settings.
+            Refused: If the node would exceed `limits.PROXIES`.
+            HostEnvironmentError: If the proxy cannot listen on the address.
+        """
+        requested = ProxyConfig(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
+        if any(files) or upstream.startswith(HTTPS):
+            await asyncio.to_thread(validate_proxy, requested)
+        else:  # No file is read, so a thread would cost more than the validation.
+            validate_proxy(requested)
+        async with self._lock:
+            stored = self._configs.get(name)
+            if stored is not None:
+                if self.matches(name, listen, upstream) and (stored.tls_files, stored.cluster) == (
+                    requested.tls_files,
+                    cluster,
+                ):
+                    return stored
+                raise Conflict(
+                    f"the proxy {name} already exists: it listens on {stored.listen} and relays to {stored.upstream}"
+                )
+            names = self.names()
+            if duplicates := [new_name for new_name in (name, *requested.server_proxies) if new_name in names]:
+                raise Conflict(
+                    f"the proxy {duplicates[0]} already exists, and those of a cluster are called NAME-1 and so on"
+                )
+            if len(names) + len(requested.server_proxies) >= limits.MAX_PROXIES:
+                raise Refused(f"this node already has {len(names)} proxies; the maximum is {limits.MAX_PROXIES}")
+            self._unavailable.pop(name, None)
+            await self._forget_servers(requested)
+            self._configs[name] = requested
+            try:
+                await self._start(self._configs[name], {})
+                if keep:
+                    await self._write()
+            except RaftchaosError:
+                with contextlib.suppress(RaftchaosError):
+                    await self._stop(requested)
+                self._drop(name)
+                raise
+            stored = self._configs[name]
+        self._on_change()
+        return stored
+
+    async def save(self) -> None:
+        """Write all proxies to disk. Raises `HostEnvironmentError`."""
+        async with self._lock:
+            await self._write()
+
+    async def change(self, name: str, listen: str, upstream: str) -> ProxyConfig:
+        """Change a proxy's addresses for the toxiproxy API, which owns the proxy from then on.
+
+        The proxy's connections and faults end.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            UsageError: If an address is invalid.
+            HostEnvironmentError: If the proxy cannot listen on the new address. It keeps its old settings.
+        """
+        async with self._lock:
+            previous = self._require(name)
+            await asyncio.to_thread(validate_proxy, replace(previous, listen=listen, upstream=upstream))
+            requested_listen, actual_listen = (
+                (previous.asked, previous.listen) if listen == previous.listen else (listen, listen)
+            )
+            await self._stop_or_restore(previous)
+            self._drop(name)  # Close first, because the new address may be another spelling of the old one.
+            self._configs[name] = replace(
+                previous,
+                asked=requested_listen,
+                listen=actual_listen,
+                upstream=upstream,
+                called=previous.called or name,
+            )
+            try:
+                await self._start(self._configs[name], {})
+            except RaftchaosError:
+                self._drop(name)
+                self._configs[name] = previous
+                await self._start(previous, {})
+                raise
+            finally:
+                await self._write()
+            return self._configs[name]
+
+    def _require(self, name: str) -> ProxyConfig:
+        if primaries := [primary for primary, server_proxies in self.clusters().items() if name in server_proxies]:
+            raise Refused(
+                f"the proxy {name} is a part of the cluster {primaries[0]}", hint=f"name {primaries[0]} instead"
+            )
+        if name not in self._configs:
+            names = ", ".join(self.names()) or "none"
+            raise NotFound(f"this node has no proxy {name}; its proxies: {names}")
+        return self._configs[name]
+
+    async def remove(self, name: str) -> None:
+        """Stop and delete a proxy. Raises `NotFound`, or `Refused` while a run uses it."""
+        async with self._lock:
+            if self._unavailable.pop(name, None):
+                await self._write()
+                return
+            config = self._require(name)
+            if any(self._in_use(f"proxy:{proxy_name}") for proxy_name in (name, *config.server_proxies)):
+                raise Refused(
+                    f"a fault is, or is about to be, active on the proxy {name}",
+                    hint=InspectWith(
+                        "raftchaos fault list", "active faults", advice="cancel its task, or remove the toxic"
+                    ),
+                )
+            await self._stop_or_restore(config)
+            self._drop(name)
+            await self._write()
+            await self._forget_servers(config)
+        self._on_change()
+
+    async def records(self) -> tuple[ProxyRecord, ...]:
+        """Return all proxies, sorted by name, with statistics if the proxy process provides them."""
+        stats: dict[str, ProxyStatistics] = {}
+        try:
+            stats = await self._control.stats()
+        except RaftchaosError as error:
+            log.debug("the proxy process returned no counters: %s", error)
+        records = []
+        for record in self.records_without_stats():
+            records += await self._with_server_proxies(record) if record.cluster else [record]
+        return tuple(replace(record, stats=stats.get(record.name)) for record in records)
+
+    async def _with_server_proxies(self, primary: ProxyRecord) -> list[ProxyRecord]:
+        """Return the records of a cluster's primary proxy and of its server proxies."""
+        server_proxies = self._configs[primary.name].server_proxies if primary.name in self._configs else {}
+        try:
+            file = self._servers_file(primary.name)
+            announced = (
+                await asyncio.to_thread(read_record, file, formats.CLUSTER_SERVERS, AnnouncedServers)
+                or AnnouncedServers()
+            )
+        except RaftchaosError as error:
+            announced = AnnouncedServers(problems=(str(error),))
+        servers = dict(zip(server_proxies, announced.servers, strict=False))
+        return [replace(primary, problems=announced.problems)] + [
+            ProxyRecord(name, listen, servers.get(name, ""), None, primary.certificate, part_of=primary.name)
+            for name, listen in server_proxies.items()
+        ]
+
+    def record(self, name: str) -> ProxyRecord | None:
+        """Return a proxy without statistics, or None if it does not exist."""
+        return self._configs[name].to_record() if name in self._configs else None
+
+    def records_without_stats(self) -> tuple[ProxyRecord, ...]:
+        """Return the proxies, sorted by name, without statistics and without server proxies."""
+        return tuple(self._configs[name].to_record() for name in sorted(self._configs))
+
+    async def shutdown_warnings(self, recently_used: Collection[str]) -> list[str]:
+        """Return a warning for each proxy that has open connections or is among the `recently_used`."""
+        warnings = []
+        for proxy in await self.records():
+            count = proxy.stats.active if proxy.stats else 0
+            if count or proxy.name in recently_used:
+                noun = "connections" if count > 1 else "connection"
+                connections = f", and {count} {noun} with it" if count else ""
+                warnings.append(
+                    f"the proxy {proxy.name} at {proxy.listen} ends with this peer{connections}: "
+                    f"point your service at {proxy.upstream} again"
+                )
+        return warnings
+
+    def close(self) -> None:
+        """Close this process's copies of the sockets."""
+        for sock in self._sockets.values():
+            sock.close()
+        self._sockets.clear()
+
+    # ---- Sockets
+
+    async def _start(self, config: ProxyConfig, inherited: dict[str, HasFileno]) -> None:
+        addresses = {
+            config.name: (config.listen, config.asked),
+            **{name: (address, address) for name, address in config.server_proxies.items()},
+        }
+        sockets: dict[str, HasFileno] = {}
+        # Open all ports or none, so that no client is sent to another program.
+        with contextlib.ExitStack() as stack:
+            for name, (listen, requested) in addresses.items():
+                sockets[name] = await call_resolving(
+                    listen, _reopen_listener, listen, requested, inherited.pop(name, None)
+                )
+                stack.callback(sockets[name].close)
+            stack.pop_all()
+        self._sockets |= sockets
+        config = replace(config, listen=bound_address(sockets[config.name]))
+        files = config.tls_files
+        if config.certificate == AUTO_CERTIFICATE:
+            pem_file, own_certificate = await asyncio.to_thread(
+                ensure_host_certificates, self._certificates, parse_service(config.upstream)[0]
+            )
+            config = replace(config, own_certificate=own_certificate)
+            files = files._replace(certificate=str(pem_file), key=str(pem_file))
+        self._configs[config.name] = config
+        servers_file = str(self._servers_file(config.name).absolute())
+        cluster = (
+            ClusterSpec(config.name, config.listen, config.cluster, servers_file, self._forbidden_ports)
+            if config.cluster
+            else None
+        )
+        for number, (name, listen) in enumerate({config.name: config.listen, **config.server_proxies}.items()):
+            spec = ProxySpec(name, listen, config.upstream, *files, cluster=cluster, number=number)
+            await self._control.add_proxy(spec, sockets[name])
+
+    async def _stop(self, config: ProxyConfig) -> None:
+        for name in (config.name, *config.server_proxies):
+            await self._control.remove_proxy(name)
+
+    async def _stop_or_restore(self, config: ProxyConfig) -> None:
+        """Stop a proxy. If the proxy process does not answer, restore it so that the next process serves it again."""
+        try:
+            await self._stop(config)
+        except RaftchaosError:
+            with contextlib.suppress(RaftchaosError):
+                await self._start(config, dict(self._sockets))
+            raise
+
+    def _drop(self, name: str) -> None:
+        config = self._configs.pop(name, None)
+        for proxy_name in (name, *(config.server_proxies if config else ())):
+            if (sock := self._sockets.pop(proxy_name, None)) is not None:
+                sock.close()
+
+    # ---- Files
+
+    def _servers_file(self, name: str) -> Path:
+        return self._file.with_name(f"cluster-{name}.msgpack")
+
+    async def _forget_servers(self, config: ProxyConfig) -> None:
+        """Delete a cluster's assignment of servers to ports, which frees those ports for other servers."""
+        if config.cluster:
+            await asyncio.to_thread(self._servers_file(config.name).unlink, missing_ok=True)
+
+    def _read(self) -> dict[str, ProxyConfig]:
+        return {config.name: config for config in read_record(self._file, formats.PROXIES, list[ProxyConfig]) or ()}
+
+    async def _write(self) -> None:
+        configs = [*(self._configs[name] for name in sorted(self._configs)), *self._unavailable.values()]
+        await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
+
+
+def _reopen_listener(listen: str, requested: str, inherited: HasFileno | None) -> HasFileno:
+    """Return a socket that listens on a proxy's previous address, reusing the inherited socket if it matches.
+
+    If the address is unavailable, fall back to the requested one, which may let the kernel choose another port.
+    """
+    if inherited is not None:
+        if bound_address(inherited) == listen or bound_address(inherited) == format_socket_address(
+            resolve_listen_address(listen)[1]
+        ):
+            return inherited
+        inherited.close()
+    try:
+        return listen_on(listen)
+    except HostEnvironmentError:
+        if requested == listen:
+            raise
+    return listen_on(requested)
+
+
+_WINDOW_SECONDS: Final = 60
+
+
+class ProxyUsageTracker:
+    """Tracks which proxies have had traffic recently.
+
+    A proxy is added at once, but removed only after one to two idle minutes, so that the registry rarely changes.
+    """
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        """Create the tracker. `on_change` is called whenever `names` changes."""
+        self._on_change = on_change
+        self._current: frozenset[str] = frozenset()
+        self._previous: frozenset[str] = frozenset()
+        self._window = 0
+
+    @property
+    def names(self) -> list[str]:
+        """The sorted names of the proxies that have had traffic recently."""
+        return sorted(self._current | self._previous)
+
+    def on_bucket(self, bucket: bytes) -> None:
+        """Record one second of proxy traffic."""
+        previous_names = self.names
+        traffic = BucketArrivals.decode(bucket)
+        if traffic.at // _WINDOW_SECONDS != self._window:
+            self._window = traffic.at // _WINDOW_SECONDS
+            self._previous = self._current
+            self._current = frozenset()
+        self._current |= {name for name, counts in traffic.arrivals.items() if any(counts)}
+        if self.names != previous_names:
+            self._on_change()

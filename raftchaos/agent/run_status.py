@@ -1,0 +1,141 @@
+"""The status of the runs on this node, and its reporting to the cluster.
+
+A `LocalRun` is the actual state of a run, as opposed to the desired state in the log. Only the agent modifies it.
+
+`RunReporter` limits the rate of proposals about runs, and makes their retries idempotent.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any
+
+from raftchaos import limits
+from raftchaos.agent.context import PeerContext
+from raftchaos.core.fsm.commands import Command, encode
+from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
+from raftchaos.model.state.runs import Effect, RunId, RunStatus
+
+EXPIRED_EPOCH = -1
+"""The lease epoch of a grant that may no longer be injected."""
+
+
+class LocalRunPhase(StrEnum):
+    """The stage of a run's life cycle on this node."""
+
+    STARTING = "starting"
+    """The run's undo record is being written and its faults are being injected."""
+    ON = "on"
+    REVERTING = "reverting"
+    OFF = "off"
+    """No fault of the run is active, and only its end remains to be reported."""
+
+
+@dataclass(slots=True)
+class LocalRun:
+    """A run that this incarnation of the peer has started."""
+
+    id: RunId
+    targets: tuple[str, ...]
+    fault_types: frozenset[str]
+    duration_seconds: float
+    """The time for which the faults should stay active."""
+    lease_epoch: int
+    """The epoch of the lease under which the run started. The run must not outlive that lease."""
+    phase: LocalRunPhase = LocalRunPhase.STARTING
+    started_at: float = 0.0
+    """The time, in boot seconds, at which all faults had been injected."""
+    status: RunStatus | None = None
+    """The final status, which is set when reverting begins."""
+    reason: str = ""
+    effects: tuple[Effect, ...] = field(default_factory=tuple)
+    stuck: bool = False
+    """Whether reverting has kept failing for `limits.REVERT_GIVE_UP` seconds. It is still being retried."""
+    problem: str = ""
+    """The error of the latest failed attempt to revert."""
+    end_reported: bool = False
+    """Whether the cluster has answered the final report, which supplies the effects of a run that it ended itself."""
+    irreversible: bool = False
+    """Whether the faults act once and leave nothing to revert.
+
+    Such a run needs no lease, and lasts until its targets serve again.
+    """
+
+    @property
+    def may_be_active(self) -> bool:
+        """Whether any of the run's faults is, or may be, active."""
+        return self.phase is not LocalRunPhase.OFF
+
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _ProposalState:
+    """The state of one kind of proposal about one run."""
+
+    due_at: float = 0.0
+    in_flight: bool = False
+    unanswered: dict[bytes, str] = field(default_factory=dict)
+    """The request IDs of proposals with an unknown outcome. A retry reuses its ID, so it is applied only once."""
+
+
+class RunReporter:
+    """Proposes commands about runs: one of each kind per run at a time, with a minimum interval between them."""
+
+    def __init__(self, peer: PeerContext) -> None:
+        self._peer = peer
+        self._proposals: dict[tuple[RunId, str], _ProposalState] = {}
+        self._in_flight_count = 0
+
+    def is_due(self, run: RunId, kind: type[Command]) -> bool:
+        """Return whether a command of this kind about the run may be proposed now."""
+        proposal = self._proposals.get((run, kind.kind))
+        has_capacity = self._in_flight_count < limits.MAX_RUN_ACTIONS
+        return has_capacity and (
+            proposal is None or (not proposal.in_flight and self._peer.clock.boot() >= proposal.due_at)
+        )
+
+    def begin(self, run: RunId, kind: type[Command]) -> None:
+        """Mark a proposal as in flight, which blocks others of its kind until `end` is called."""
+        self._proposals.setdefault((run, kind.kind), _ProposalState()).in_flight = True
+        self._in_flight_count += 1
+
+    def end(self, run: RunId, kind: type[Command], interval: float) -> None:
+        """Mark a proposal as finished or abandoned, and allow the next one after `interval` seconds."""
+        proposal = self._proposals[(run, kind.kind)]
+        proposal.in_flight = False
+        proposal.due_at = self._peer.clock.boot() + interval
+        self._in_flight_count -= 1
+
+    async def propose(self, run: RunId, command: Command, interval: float) -> dict[str, Any] | None:
+        """Propose a command once, after `begin`, and allow the next attempt after `interval` seconds.
+
+        Returns:
+            The cluster's result, or None if there was no answer.
+        """
+        proposal = self._proposals[(run, command.kind)]
+        encoded = encode(command)
+        request_id = proposal.unanswered.get(encoded) or self._peer.request_ids.next()
+        try:
+            outcome = await self._peer.log.propose(request_id, encoded)
+        except OutcomeUnknown:
+            proposal.unanswered[encoded] = request_id
+            return None
+        except (NoQuorum, Busy) as error:
+            log.debug("no response to %s of %s yet: %s", command.kind, run, error)
+            return None
+        else:
+            proposal.unanswered.pop(encoded, None)
+            if not outcome.result.get("ok"):
+                log.debug("%s of %s was declined: %s", command.kind, run, outcome.result)
+            return outcome.result
+        finally:
+            self.end(run, type(command), interval)
+
+    def keep_only(self, runs: set[RunId]) -> None:
+        """Forget all other runs, except for proposals that are in flight."""
+        for key in [key for key, proposal in self._proposals.items() if key[0] not in runs and not proposal.in_flight]:
+            del self._proposals[key]

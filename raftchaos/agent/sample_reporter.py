@@ -1,0 +1,370 @@
+"""Collects samples on this node while tasks run, and delivers them reliably to the leader.
+
+`SampleReporter` starts the probes and loads that are assigned to this node, and samples the traffic of its proxies,
+which arrives in *traffic buckets* of one second. `AssertionSampler` adds the samples that assertions need: the requests
+that arrive at proxies, and the anomalies that the analyst finds. The leader evaluates them all.
+
+Samples are numbered, kept until no task is left, and resent until acknowledged; a new leader gets them all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import wait_for_event
+from raftchaos.core.evaluation.samples import (
+    AssertionSource,
+    ClientTrafficSource,
+    ProbeSample,
+    ProbeSource,
+    SampleAck,
+    SampleBatch,
+    SampleSource,
+    TaskSample,
+)
+from raftchaos.core.evaluation.traffic import TrafficProbe, sample_from_bucket
+from raftchaos.core.evaluation.write_audit import read_timeout_seconds
+from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache, assigned_nodes
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.health import HealthReading
+from raftchaos.core.stats.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
+from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.model.probes import health, traffic
+from raftchaos.model.probes.failures import (
+    HealthScoreTooLow,
+    HealthScoreUnavailable,
+    MeasurementFailure,
+    ProbeFailure,
+    UnexplainedAnomaly,
+)
+from raftchaos.model.state.resolved import AssertionKind, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.model.state.tasks import Task
+from raftchaos.records.record import from_plain
+
+_SECONDS_PER_MINUTE: Final = 60
+
+
+class AssertionSampler:
+    """Produces samples for the assertions of unfinished tasks."""
+
+    def __init__(self, report: Callable[[], AnalystReport]) -> None:
+        """Create the sampler. `report` returns the analyst's latest periodic report."""
+        self._latest_report = report
+        self._bucket_times = BucketClock(PROXY_BUCKET_LAG_MS)
+        self._proxy_by_assertion: dict[tuple[str, int], str] = {}
+        self._task_by_assertion: dict[tuple[str, int], Task] = {}  # Only assertions about anomalies.
+        self._last_examined = 0.0
+
+    def update_tasks(self, tasks: Iterable[Task], recent: Iterable[tuple[int, bytes]]) -> Iterator[TaskSample]:
+        """Set the unfinished tasks, and return the samples of the last minute for assertions that are new.
+
+        Args:
+            tasks: All unfinished tasks.
+            recent: The traffic buckets of the last minute, each with its time in milliseconds.
+        """
+        previous = self._proxy_by_assertion
+        self._proxy_by_assertion = {}
+        self._task_by_assertion = {}
+        for task in tasks:
+            for index, assertion in enumerate(task.orchestration.assertions):
+                if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER):
+                    self._proxy_by_assertion[task.id, index] = assertion.of
+                elif assertion.claim is AssertionKind.ANOMALIES:
+                    self._task_by_assertion[task.id, index] = task
+        added = {key: proxy for key, proxy in self._proxy_by_assertion.items() if key not in previous}
+        if not added:
+            return iter(())
+        return chain.from_iterable(self._arrival_samples(now_ms, bucket, added) for now_ms, bucket in recent)
+
+    def on_bucket(self, now_ms: int, bucket: bytes) -> Iterator[TaskSample]:
+        """Yield the samples for a traffic bucket and any new analyst report. Raises `UsageError` for a bad bucket."""
+        if self._proxy_by_assertion or self._task_by_assertion:
+            yield from self._arrival_samples(now_ms, bucket, self._proxy_by_assertion)
+        if self._task_by_assertion:
+            yield from self._anomaly_samples()
+
+    def _arrival_samples(
+        self, now_ms: int, bucket: bytes, proxy_by_assertion: Mapping[tuple[str, int], str]
+    ) -> Iterator[TaskSample]:
+        traffic = BucketArrivals.decode(bucket)
+        started_ms = self._bucket_times.start_ms(now_ms, traffic.at)
+        for (task_id, index), proxy in proxy_by_assertion.items():
+            if proxy in traffic.arrivals:
+                yield TaskSample(task_id, AssertionSource(index), ProbeSample(started_ms, (traffic.arrivals[proxy],)))
+
+    def _anomaly_samples(self) -> Iterator[TaskSample]:
+        """Yield a sample per anomaly assertion, once for each minute that the analyst has examined."""
+        report = self._latest_report()
+        if report.analyzed_until == self._last_examined:
+            return
+        self._last_examined = report.analyzed_until
+        at_ms = int(1000 * report.analyzed_until) + self._bucket_times.offset_ms
+        for (task_id, index), task in self._task_by_assertion.items():
+            start_minute = (
+                (task.started_ms - self._bucket_times.offset_ms) / 1000 // _SECONDS_PER_MINUTE * _SECONDS_PER_MINUTE
+            )
+            anomalies = [
+                text for opened, text in report.unexplained_incidents if task.started_ms and opened >= start_minute
+            ]
+            failure = UnexplainedAnomaly(anomalies[0]) if anomalies else None
+            yield TaskSample(task_id, AssertionSource(index), ProbeSample(at_ms, ((1, len(anomalies)),), failure))
+
+
+_MAX_BUFFERED_SAMPLES: Final = 20_000  # The oldest are dropped, so a new leader evaluates only the last hours.
+_MAX_SAMPLES_PER_MESSAGE: Final = 1_000
+_ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
+_BASELINE_BUCKETS: Final = 60  # Traffic buckets that are kept between tasks, as the baseline of the next one.
+
+_DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
+_ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
+
+
+class SampleReporter:
+    """Collects this node's samples and sends them to the leader. Use it only on the event loop's thread."""
+
+    def __init__(
+        self,
+        peer: PeerContext,
+        *,
+        set_probes: Callable[[Mapping[str, ResolvedProbe]], None],
+        set_loads: Callable[[Mapping[str, ResolvedLoad]], None],
+        latest_health: Callable[[], HealthReading],
+        latest_analysis: Callable[[], AnalystReport],
+        set_write_audits: Callable[[Mapping[str, WriteAuditRequest]], None] = lambda audits: None,
+    ) -> None:
+        """Create the reporter.
+
+        Args:
+            peer: The context of this peer.
+            set_probes: Replaces the set of running probes. Their results must be passed to `on_probe_result`.
+            set_loads: Replaces the set of running loads. Their traffic must be passed to `on_load_bucket`.
+            latest_health: Returns the latest sample of the node's health.
+            latest_analysis: Returns the analyst's latest report.
+            set_write_audits: Replaces the set of write audits, before `set_loads` is called. Their results must be
+                passed to `on_write_audit`.
+        """
+        self._peer = peer
+        self._set_write_audits = set_write_audits
+        self._set_probes = set_probes
+        self._set_loads = set_loads
+        self._latest_health = latest_health
+        self._samples: deque[TaskSample] = deque(maxlen=_MAX_BUFFERED_SAMPLES)
+        self._cached_samples: tuple[TaskSample, ...] = ()
+        self._last_number = 0  # Samples are numbered from 1.
+        self._leader: tuple[str | None, int] = None, 0  # The recipient of the samples, and its term.
+        self._acked_number = 0
+        self._sent_number = 0
+        self._sent_at = float("-inf")
+        self._probe_assignment = ProbeAssignmentCache()
+        self._assertion_sampler = AssertionSampler(latest_analysis)
+        self._last_inputs: tuple[object, object] = None, None  # The tasks and nodes at the last refresh.
+        self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
+        self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
+        self._traffic_probes: dict[tuple[str, int], TrafficProbe] = {}
+        self._health_thresholds: dict[tuple[str, int], float] = {}
+        self._health_number = 0
+        self._baseline_buckets: deque[tuple[int, bytes]] = deque(maxlen=_BASELINE_BUCKETS)
+        self._wake = asyncio.Event()
+        peer.bus.register(SampleAck, self._on_ack)
+        peer.log.on_applied(self._refresh)
+        peer.log.on_change(self._wake.set)
+
+    # ---- Collecting samples
+
+    def on_bucket(self, bucket: bytes) -> None:
+        """Sample one second of proxy traffic, and the node's health if it has been updated."""
+        now_ms = self._now_ms()
+        if not self._tasks:
+            self._baseline_buckets.append((now_ms, bucket))
+            return
+        self._baseline_buckets.clear()  # Traffic under faults is no baseline for the next task.
+        client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
+        self._add(
+            "",
+            ClientTrafficSource(),
+            replace(client_sample, counts=(*client_sample.counts, (BucketArrivals.decode(bucket).open_connections, 0))),
+        )
+        for (task_id, index), probe in self._traffic_probes.items():
+            if probe.parameters.load is None:
+                self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
+        for sample in self._assertion_sampler.on_bucket(now_ms, bucket):
+            self._append(sample)
+        health_sample = self._latest_health()
+        if health_sample.number != self._health_number:
+            self._health_number = health_sample.number
+            for (task_id, index), threshold in self._health_thresholds.items():
+                self._add(task_id, ProbeSource(index), _health_sample(now_ms, health_sample, threshold))
+
+    def on_load_bucket(self, key: str, bucket: bytes) -> None:
+        """Sample one second of a load's traffic. `key` has the form `TASK/INDEX`."""
+        owner_id, _, load_index = key.rpartition("/")
+        owner = self._peer.state.tasks.get(owner_id)
+        if owner is None:
+            return  # These are the last requests of a task that has ended.
+        now_ms = self._now_ms()
+        name = owner.orchestration.load[int(load_index)].name
+        whole_load = TrafficProbe(traffic.TrafficParameters(load=name), _DEFAULT_EXPECTATION)
+        self._add(owner_id, ClientTrafficSource(), sample_from_bucket(now_ms, bucket, whole_load))
+        for (task_id, index), probe in self._traffic_probes.items():
+            if task_id == owner_id and probe.parameters.load == name:
+                self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
+
+    def on_write_audit(self, key: str, tally: WriteAuditStatus) -> None:
+        """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
+        task_id, _, load_index = key.rpartition("/")
+        if (task := self._peer.state.tasks.get(task_id)) is not None:
+            claims = [(assertion.claim, assertion.of) for assertion in task.orchestration.assertions]
+            assertion_index = claims.index((AssertionKind.LEDGER, task.orchestration.load[int(load_index)].name))
+            self._add(
+                task_id, AssertionSource(assertion_index), ProbeSample(self._now_ms(), ((0, 0),), write_audit=tally)
+            )
+
+    def on_probe_result(
+        self, key: str, failure: ProbeFailure | None, took_ms: float, value: float | None = None
+    ) -> None:
+        """Record the result of a probe. `value` is the number that it read, if its type reads one."""
+        if key in self._probe_sources:
+            started_ms = self._now_ms() - int(took_ms)
+            self._add(
+                *self._probe_sources[key], ProbeSample(started_ms, _counts_of(failure), failure, value, int(took_ms))
+            )
+
+    def samples(self) -> tuple[TaskSample, ...]:
+        """Return all buffered samples. The same tuple is returned until a sample is added."""
+        self._cached_samples = self._cached_samples or tuple(self._samples)
+        return self._cached_samples
+
+    def _add(self, task_id: str, source: SampleSource, sample: ProbeSample) -> None:
+        self._append(TaskSample(task_id, source, sample))
+
+    def _append(self, sample: TaskSample) -> None:
+        self._samples.append(sample)
+        self._cached_samples = ()
+        self._last_number += 1
+        self._wake.set()
+
+    def _now_ms(self) -> int:
+        return int(self._peer.clock.wall() * 1000)
+
+    # ---- Assigning probes and loads
+
+    def _refresh(self) -> None:
+        """Recompute this node's probes, loads and write audits if the tasks or nodes have changed."""
+        state = self._peer.state
+        if self._last_inputs[0] is state.tasks and self._last_inputs[1] is state.nodes:
+            return
+        self._last_inputs = state.tasks, state.nodes
+        probes: dict[str, ResolvedProbe] = {}
+        loads: dict[str, ResolvedLoad] = {}
+        write_audits: dict[str, WriteAuditRequest] = {}
+        previous = self._traffic_probes
+        self._traffic_probes = {}
+        self._health_thresholds = {}
+        self._probe_sources = {}
+        self._tasks = {
+            task_id: task for task_id, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
+        }
+        for task_id, task in self._tasks.items():
+            for index, (probe, nodes) in enumerate(
+                zip(
+                    task.orchestration.steady_state,
+                    self._probe_assignment.nodes_by_probe(task, state.nodes),
+                    strict=True,
+                )
+            ):
+                if probe.type == traffic.PROBE.type:
+                    self._traffic_probes[task_id, index] = previous.get((task_id, index)) or self._start_traffic_probe(
+                        task_id, index, probe
+                    )
+                elif self._peer.name not in nodes:
+                    continue
+                elif probe.type == health.PROBE.type:
+                    self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
+                else:
+                    probes[f"{task_id}/{index}"] = probe
+                    self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
+            for index, load in enumerate(task.orchestration.load):
+                senders = assigned_nodes(load.sent_by, task, state.nodes)
+                if self._peer.name in senders and load.sends.ledger is not None:
+                    read_back_due = task.status is TaskStatus.RECOVERING
+                    write_audits[f"{task_id}/{index}"] = WriteAuditRequest(
+                        load.sends, len(senders), read_back_due, read_timeout_seconds(task.orchestration)
+                    )
+                if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
+                    rate = load.sends.requests_per_second / len(senders)
+                    loads[f"{task_id}/{index}"] = replace(load, sends=replace(load.sends, requests_per_second=rate))
+        for sample in self._assertion_sampler.update_tasks(self._tasks.values(), self._baseline_buckets):
+            self._append(sample)
+        self._set_probes(probes)
+        self._set_write_audits(write_audits)
+        self._set_loads(loads)
+        if not self._tasks:
+            self._samples.clear()
+            self._cached_samples = ()
+
+    def _start_traffic_probe(self, task_id: str, index: int, probe: ResolvedProbe) -> TrafficProbe:
+        """Create a traffic probe. If it watches proxies, sample the preceding minute as its baseline."""
+        traffic_probe = TrafficProbe.of(probe)
+        if traffic_probe.parameters.load is None:
+            for at_ms, bucket in self._baseline_buckets:
+                self._add(task_id, ProbeSource(index), sample_from_bucket(at_ms, bucket, traffic_probe))
+        return traffic_probe
+
+    # ---- Sending samples to the leader
+
+    async def run(self) -> None:
+        """Send new samples to the leader, and resend unacknowledged ones, until cancelled."""
+        while True:
+            self._send()
+            await wait_for_event(
+                self._wake, _ACK_TIMEOUT_SECONDS if self._acked_number < self._last_number and self._samples else None
+            )
+            self._wake.clear()
+
+    def _send(self) -> None:
+        status = self._peer.log.status()
+        now = self._peer.clock.boot()
+        if (status.leader, status.term) != self._leader:
+            self._leader = status.leader, status.term
+            self._acked_number = self._sent_number = 0
+        if status.leader is None or (
+            self._acked_number < self._sent_number and now - self._sent_at < _ACK_TIMEOUT_SECONDS
+        ):
+            return  # Newer samples must not overtake a batch that may have been lost.
+        oldest = self._last_number - len(self._samples) + 1
+        first = max(self._acked_number + 1, oldest)
+        batch = tuple(islice(self._samples, first - oldest, first - oldest + _MAX_SAMPLES_PER_MESSAGE))
+        if batch and self._peer.bus.send(status.leader, SampleBatch(self._peer.incarnation, first, batch)):
+            self._sent_number = first + len(batch) - 1
+            self._sent_at = now
+
+    def _on_ack(self, sender: str, message: SampleAck) -> None:
+        if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
+            self._acked_number = max(self._acked_number, min(message.last, self._last_number))
+            self._wake.set()
+
+
+def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:
+    """Return the counts of a sample that holds a single probe result."""
+    if failure is None:
+        return ((1, 0),)
+    if isinstance(failure, MeasurementFailure):
+        return ((0, 0),)
+    return ((1, 1),)
+
+
+def _health_sample(now_ms: int, health_sample: HealthReading, threshold: float) -> ProbeSample:
+    failure: ProbeFailure | None = None
+    if health_sample.score is None:
+        failure = HealthScoreUnavailable(health_sample.explanation)
+    elif health_sample.score < threshold:
+        failure = HealthScoreTooLow(health_sample.score, threshold, health_sample.explanation)
+    return ProbeSample(now_ms, _counts_of(failure), failure)

@@ -1,0 +1,45 @@
+"""Helpers with which background loops sleep until something changes or a timeout expires."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from raftchaos.agent.context import PeerContext
+from raftchaos.core.fsm.state import ClusterState
+
+
+def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> asyncio.Event:
+    """Return an event that is set when the selected part of the state, the term, or the replica's status changes.
+
+    The applied term matters because a new leader may act only once its term has been applied.
+    """
+    wake = asyncio.Event()
+    last_term = 0
+    last_selection: object = None
+
+    def on_applied() -> None:
+        nonlocal last_term, last_selection
+        term = peer.state.term
+        selection = select(peer.state)
+        if term != last_term or selection is not last_selection:
+            last_term = term
+            last_selection = selection
+            wake.set()
+
+    peer.log.on_applied(on_applied)
+    peer.log.on_change(wake.set)
+    return wake
+
+
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
+    """Wait until the event is set. If `seconds` pass first, set it.
+
+    A peer does this many times per second, and it is much cheaper than `asyncio.timeout`, which cancels the task.
+    """
+    timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, event.set)
+    try:
+        await event.wait()
+    finally:
+        if timer is not None:
+            timer.cancel()

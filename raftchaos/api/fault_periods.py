@@ -1,0 +1,43 @@
+"""The periods in which the faults of tasks were active, for the analysis of their impact."""
+
+from __future__ import annotations
+
+import contextlib
+
+from raftchaos.api.task_views import find_task
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.errors import Refused
+from raftchaos.model.api.tasks import TaskView
+
+
+def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
+    """Return the start and end of a task's faults, in seconds since the epoch.
+
+    Raises:
+        Refused: No fault of the task is known to have been active.
+    """
+    runs = [run for step in task.steps for run in step.runs if run.active_ms or run.granted_ms]
+    if not runs and "runs" in (task.shed or ()) and task.started_ms:
+        # The summary of the task omits the runs because there were too many.
+        return task.started_ms / 1000, (task.recovering_ms or task.ended_ms) / 1000
+    if not runs:
+        raise Refused(f"no fault of {task.id} was active, so it had no impact", hint="try again once it is running")
+    start_ms = min(run.active_ms or run.granted_ms for run in runs)
+    return start_ms / 1000, max(run.ended_ms or now_ms for run in runs) / 1000
+
+
+def other_fault_periods(state: ClusterState, task: str, since: float, now_ms: int) -> list[tuple[float, float]]:
+    """Return the fault periods of all other tasks in the cluster that had not ended before `since`.
+
+    `since` and the periods are in seconds since the epoch.
+    """
+    periods = []
+    # Finished tasks are visited from the newest to the oldest.
+    for other_task in [*state.tasks, *reversed(state.finished)]:
+        view = find_task(state, other_task, now_ms)
+        if view.ended_ms and view.ended_ms / 1000 < since:
+            break
+        with contextlib.suppress(Refused):  # A task whose faults were never active has no period.
+            if other_task != task:
+                periods.append(fault_period(view, now_ms))
+    return periods

@@ -1,0 +1,149 @@
+"""Handlers that query this peer's analyst process about the metrics that it has recorded."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Final
+
+from aiohttp import web
+
+from raftchaos import limits
+from raftchaos.api.context import Context, json_response, read_state
+from raftchaos.api.fault_periods import fault_period, other_fault_periods
+from raftchaos.api.requests import int_parameter
+from raftchaos.api.task_views import find_task
+from raftchaos.errors import UsageError
+from raftchaos.model.api.analytics import HealthAnswer
+
+_MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
+_MAX_STEP_SECONDS: Final = 86_400
+_MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
+_DEFAULT_HORIZON_MINUTES: Final = 30
+_BASELINE_LENGTHS: Final = 6
+"""The impact analysis receives other tasks' faults up to this many times the task's length (at least an hour) back."""
+
+HOUR = 3600.0
+
+
+async def anomalies(context: Context, request: web.Request) -> web.StreamResponse:
+    """List anomalies, starting with those that no fault explains."""
+    return await _query_analyst(
+        context, "anomalies", since=_time_parameter(request, "since", context.clock.wall() - HOUR)
+    )
+
+
+async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
+    """List the names of the recorded metrics."""
+    return await _query_analyst(context, "metrics")
+
+
+async def series(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the recorded values of a metric, with null for missing values."""
+    start, end = _range_parameters(context, request)
+    step = _step_parameter(request, start, end)
+    metric = request.match_info["metric"]
+    return await _query_analyst(context, "series", metric=metric, start=start, end=end, step=step)
+
+
+async def trend(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the trend of a metric."""
+    start, end = _range_parameters(context, request)
+    return await _query_analyst(context, "trend", metric=request.match_info["metric"], start=start, end=end)
+
+
+async def decomposition(context: Context, request: web.Request) -> web.StreamResponse:
+    """Decompose a metric into trend, seasonal components and remainder."""
+    start, end = _range_parameters(context, request, limits.DECOMPOSITION_SECONDS)
+    if "start" not in request.query:
+        step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
+        if step:  # Shorten the default range so that it fits into one response.
+            start = max(start, end - step * (_MAX_SERIES_POINTS - 1))
+    fields = {
+        "start": start,
+        "end": end,
+        "step": _step_parameter(request, start, end),
+        "periods": _periods_parameter(request),
+    }
+    return await _query_analyst(context, "decomposition", metric=request.match_info["metric"], **fields)
+
+
+async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
+    """Forecast a metric for the next `horizon` minutes."""
+    horizon = int_parameter(
+        request, "horizon", _DEFAULT_HORIZON_MINUTES, minimum=1, maximum=limits.MAX_FORECAST_MINUTES
+    )
+    return await _query_analyst(context, "forecast", metric=request.match_info["metric"], horizon=horizon)
+
+
+async def insights(context: Context, request: web.Request) -> web.StreamResponse:
+    """List predictions with recommendations, and the accuracy of past predictions."""
+    return await _query_analyst(context, "insights")
+
+
+async def health(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the health score of the node with its factors."""
+    score = context.services.health_score()
+    return json_response(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=score))
+
+
+async def impact(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the impact of a task on latency and errors."""
+    read = await read_state(context, request)
+    task = request.match_info["id"]
+    now_ms = context.now_ms()
+    start, end = fault_period(find_task(read.state, task, now_ms), now_ms)
+    faults = other_fault_periods(read.state, task, start - _BASELINE_LENGTHS * max(HOUR, end - start), now_ms)
+    return await _query_analyst(context, "impact", start=start, end=end, faults=faults)
+
+
+async def _query_analyst(context: Context, query_name: str, **fields: Any) -> web.StreamResponse:
+    return web.json_response(body=await context.services.analyst.query(query_name, **fields))
+
+
+def _step_parameter(request: web.Request, start: float, end: float) -> int | None:
+    """Return the query parameter `stepSeconds`, if given. Raise UsageError if the range has too many steps."""
+    step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
+    if step and (end - start) / step > _MAX_SERIES_POINTS:
+        raise UsageError(
+            f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_MAX_SERIES_POINTS}",
+            hint="request a shorter time range or a longer step",
+        )
+    return step or None
+
+
+def _periods_parameter(request: web.Request) -> list[float]:
+    """Return the comma-separated query parameter `periodSeconds`. Raise UsageError if it is invalid."""
+    text = request.query.get("periodSeconds", "")
+    try:
+        periods = [float(part) for part in text.split(",")] if text else []
+    except ValueError:
+        periods = [math.nan]
+    if len(periods) > limits.MAX_SEASONS or not all(0 < period < _MAX_TIME_SECONDS for period in periods):
+        raise UsageError(
+            f"found periodSeconds={text[:60]!r} in the query, expected up to {limits.MAX_SEASONS} positive numbers"
+        )
+    return periods
+
+
+def _range_parameters(context: Context, request: web.Request, default_seconds: float = HOUR) -> tuple[float, float]:
+    """Return the query parameters `start` and `end`, which default to the last `default_seconds`."""
+    now = context.clock.wall()
+    end = _time_parameter(request, "end", now)
+    start = _time_parameter(request, "start", end - default_seconds)
+    if not start < end:
+        raise UsageError(f"found the range {start:.15g} to {end:.15g}, expected a start before its end")
+    return start, end
+
+
+def _time_parameter(request: web.Request, key: str, default: float) -> float:
+    """Return a query parameter in seconds since the epoch. Raise UsageError if it is invalid."""
+    text = request.query.get(key)
+    if text is None:
+        return default
+    try:
+        value = float(text)
+    except ValueError:
+        value = math.nan
+    if not 0 <= value < _MAX_TIME_SECONDS:
+        raise UsageError(f"found {key}={text[:60]!r} in the query, expected seconds since 1970-01-01 UTC")
+    return value

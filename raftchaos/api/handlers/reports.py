@@ -1,0 +1,228 @@
+"""Handlers for the report of a task.
+
+Each node keeps its own record of a task (`TaskRecord`), with the traffic and the probe results that it observed. The
+peer that receives the request fetches the records of all other nodes and merges them into the report.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.api.context import Context, json_response, read_state
+from raftchaos.api.requests import int_parameter
+from raftchaos.api.task_views import find_task, finished_task_view
+from raftchaos.core.evaluation.evaluator import SAMPLE_DELIVERY_SECONDS
+from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.fsm.task_history import (
+    MAX_LIVE_SECONDS,
+    SpanGrid,
+    TaskRecord,
+    TaskWithRuns,
+    merge_operations,
+    merge_probes,
+    merge_traffic,
+)
+from raftchaos.core.fsm.task_summary import FinishedTask, decode_summary
+from raftchaos.core.ports.api_backend import FanoutResult
+from raftchaos.core.stats.anomaly_merge import merge_anomalies
+from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.hints import RunCommand
+from raftchaos.http_server.shares import WORKER_THREAD_BUDGET
+from raftchaos.model.api.analytics import Anomalies, Anomaly
+from raftchaos.model.api.base import MissingNode
+from raftchaos.model.api.report import ReportedNode, TaskReport
+from raftchaos.model.api.tasks import TaskView
+from raftchaos.model.explanations import explain_verdict
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.records.record import MAX_INT64, pack, unpack
+from raftchaos.report import render_reports
+from raftchaos.report.weak_spots import summarize_search
+
+LOGGER = logging.getLogger(__name__)
+_PAGE_HEADERS: Final = {  # The page declares the rest of its content security policy itself.
+    "Content-Security-Policy": "frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Cache-Control": "no-store",
+}
+_NO_RECORD_REASON: Final = (
+    "it has kept nothing of this task: it was not there when the task ended, or the task ended long ago"
+)
+
+
+async def report(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the report of a task."""
+    return json_response(await _build_report(context, request))
+
+
+async def page(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the report of a task as an HTML page."""
+    text = await WORKER_THREAD_BUDGET.run_in_thread(
+        caller_queue_class(), partial(render_reports, form="html"), await _build_report(context, request)
+    )
+    return web.Response(text=text, content_type="text/html", headers=_PAGE_HEADERS)
+
+
+async def _build_report(context: Context, request: web.Request) -> TaskReport:
+    read = await read_state(context, request)
+    services = context.services
+    task = request.match_info["id"]
+    view = find_task(read.state, task, context.now_ms())
+    if view.status not in FINAL_TASK_STATUSES:
+        if request.query.get("soFar") == "true":
+            return replace(await _build_interim_report(context, view), **read.envelope)
+        raise Refused(
+            f"the task {task} is {view.status}: its report is made when it has ended",
+            hint=RunCommand("to wait for that", f"raftchaos task watch {task}"),
+        )
+    local_record = await services.records.read(task)
+    query = {"atLeast": str(services.applied_index), "asked": str(local_record is None).lower()}
+    peer_responses = await services.peers.query_all(f"report/{task}", query, {*read.state.nodes, *view.targets})
+    summary = decode_summary(read.state.finished[task])
+    merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
+        caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
+    )
+    return replace(merged_report, anomalies=await _anomalies_during(context, view), **read.envelope)
+
+
+async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
+    """Return the report of a running task, up to the time for which all nodes have delivered their samples."""
+    services = context.services
+    until_ms = context.now_ms() - int(SAMPLE_DELIVERY_SECONDS * 1000)
+    local_record = await services.records.read_unfinished(view.id, until_ms)
+    peer_responses = await services.peers.query_all(
+        f"report/{view.id}", {"until": str(until_ms)}, {*services.state.nodes}
+    )
+    return await WORKER_THREAD_BUDGET.run_in_thread(
+        caller_queue_class(), merge_interim_report, services.name, local_record, peer_responses, view, until_ms
+    )
+
+
+async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, ...] | None:
+    """Return the anomalies that began during the task, or None if they could not be fetched."""
+    if not task.started_ms:
+        return ()
+    # Round down to a whole minute, in seconds.
+    since = task.started_ms // 60_000 * 60
+    services = context.services
+    try:
+        local_response = await services.analyst.query("anomalies", since=float(since))
+        peer_responses = await services.peers.query_all("anomalies", {"since": str(since)})
+    except RaftchaosError as error:
+        LOGGER.warning("a report lacks anomalies: %s", error)
+        return None
+    merged = await WORKER_THREAD_BUDGET.run_in_thread(
+        caller_queue_class(), anomalies_of_peers, {**peer_responses.answers, services.name: local_response}
+    )
+    return tuple(anomaly for anomaly in merged if since <= anomaly.opened_at <= task.ended_ms / 1000)
+
+
+def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
+    """Merge the JSON responses of peers, keyed by node name. Skip any that is invalid or names another node."""
+    by_node = {}
+    for node, data in responses.items():
+        try:
+            decoded = msgspec.json.decode(data, type=Anomalies)
+        except (ValueError, RecursionError) as error:
+            LOGGER.warning("a report lacks the anomalies of %s: %.200s", node, error)
+            continue
+        if decoded.node == node:
+            by_node[node] = decoded.anomalies
+    return merge_anomalies(by_node)[: limits.MAX_PEER_FINDINGS]
+
+
+async def task_record(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return this peer's record of a task. Peers use this to build reports."""
+    read = await read_state(context, request)
+    task = request.match_info["id"]
+    until_ms = int_parameter(request, "until", 0, minimum=0, maximum=MAX_INT64)
+    records = context.services.records
+    if until_ms:
+        record = await records.read_unfinished(task, until_ms)
+    else:
+        record = await records.read(task) if task in read.state.finished else None
+    if record is not None and request.query.get("asked") != "true":
+        record = replace(record, asked=None)
+    body = b"" if record is None else await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), pack, record)
+    return web.Response(body=body, content_type="application/octet-stream")
+
+
+def merge_report(
+    name: str, local_record: TaskRecord | None, peer_responses: FanoutResult, summary: FinishedTask, now_ms: int
+) -> TaskReport:
+    """Return the report of a finished task. This is slow, since it may merge hours of histograms.
+
+    Args:
+        name: The name of this node.
+    """
+    records, missing = _decode_records(name, local_record, peer_responses)
+    submission = next((record.asked for record in records if record.asked is not None), None)
+    spans = SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, summary.ended_ms)
+    task = finished_task_view(summary, submission, now_ms)
+    off_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
+    return _assemble_report(task, submission, spans, off_ms, records, missing)
+
+
+def merge_interim_report(
+    name: str, local_record: TaskRecord | None, peer_responses: FanoutResult, task: TaskView, until_ms: int
+) -> TaskReport:
+    """Return the report of a running task up to `until_ms`."""
+    records, missing = _decode_records(name, local_record, peer_responses)
+    submission = local_record.asked if local_record is not None else None
+    spans = (
+        SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, until_ms, MAX_LIVE_SECONDS)
+    )
+    return _assemble_report(task, submission, spans, task.recovering_ms, records, missing)
+
+
+def _decode_records(
+    name: str, local_record: TaskRecord | None, peer_responses: FanoutResult
+) -> tuple[list[TaskRecord], dict[str, str]]:
+    """Return the records of the nodes that have one, and for each other node the reason why it is missing."""
+    records = [] if local_record is None else [local_record]
+    missing = dict(peer_responses.unanswered)
+    if local_record is None:
+        missing[name] = _NO_RECORD_REASON
+    for node, data in peer_responses.answers.items():
+        try:
+            if data:
+                records.append(unpack(data, TaskRecord))
+            else:
+                missing[node] = _NO_RECORD_REASON
+        except ValueError as error:
+            missing[node] = f"this peer cannot read its response, which may come from another release: {error}"
+    return records, missing
+
+
+def _assemble_report(
+    task: TaskView,
+    submission: TaskWithRuns | None,
+    spans: SpanGrid,
+    off_ms: int,
+    records: Sequence[TaskRecord],
+    missing: Mapping[str, str],
+) -> TaskReport:
+    return TaskReport(
+        task=task,
+        sentence=explain_verdict(task),
+        experiment=None if submission is None else submission.task.orchestration,
+        start_ms=spans.start_ms,
+        step_ms=spans.step_ms,
+        off_ms=off_ms,
+        traffic=merge_traffic(spans, records, task.started_ms, off_ms, live=task.status not in FINAL_TASK_STATUSES),
+        probes=() if submission is None else merge_probes(spans, submission, records),
+        operations=merge_operations(operation for record in records for operation in record.operations),
+        anomalies=None,
+        nodes=tuple(
+            ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)
+        ),
+        missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing.items())),
+        search=summarize_search(task),
+    )

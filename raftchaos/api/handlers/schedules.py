@@ -1,0 +1,191 @@
+"""Handlers for schedules, which start tasks automatically, and freezes, during which no task is accepted."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from typing import Final
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from raftchaos.api.context import Context, await_write, json_response, read_state
+from raftchaos.api.handlers.mutations import resolve_submission, submit_and_respond
+from raftchaos.api.requests import parse_body, validate_task_id
+from raftchaos.core.fsm.commands import AddFreeze, DropFreeze, DropSchedule, SaveSchedule, SuspendSchedule
+from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_summary import decode_summary
+from raftchaos.errors import NotFound, UsageError
+from raftchaos.hints import InspectWith
+from raftchaos.model.api.base import EmptyBody
+from raftchaos.model.api.cluster import RemovalAnswer
+from raftchaos.model.api.schedules import (
+    FiringView,
+    FreezeBody,
+    Freezes,
+    FreezeView,
+    Schedules,
+    ScheduleView,
+    TriggerBody,
+)
+from raftchaos.model.api.tasks import PreviewBody
+from raftchaos.model.cron import next_due_ms
+from raftchaos.model.state.schedules import Freeze, Schedule, ScheduleTiming
+
+_MAX_UPCOMING_TIMES: Final = 5
+_TIME_UNITS: Final = ((86_400, "days"), (3600, "h"), (60, "min"), (1, "s"))
+
+
+async def schedules(context: Context, request: web.Request) -> web.StreamResponse:
+    """List all schedules."""
+    read = await read_state(context, request)
+    views = tuple(_schedule_view(schedule, read.state) for _, schedule in sorted(read.state.schedules.items()))
+    return json_response(Schedules(schedules=views, **read.envelope))
+
+
+async def schedule(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return a schedule with its upcoming and recent start times."""
+    read = await read_state(context, request)
+    return json_response(
+        replace(_schedule_view(_find_schedule(read.state.schedules, request), read.state), **read.envelope)
+    )
+
+
+async def save(context: Context, request: web.Request) -> web.StreamResponse:
+    """Create or replace a schedule."""
+    body = await parse_body(request, PreviewBody)
+    _, new_schedule = await resolve_submission(context, body)
+    if new_schedule is None:
+        raise UsageError("the document has no schedule", hint="POST /tasks runs it now")
+    new_schedule = replace(new_schedule, next_ms=next_due_ms(new_schedule.when, context.now_ms(), new_schedule.name))
+    await await_write(context, context.services.execute(SaveSchedule(new_schedule)))
+    state = context.services.state
+    return json_response(
+        replace(_schedule_view(state.schedules[new_schedule.name], state), **context.write_envelope), status=201
+    )
+
+
+async def suspend(context: Context, request: web.Request) -> web.StreamResponse:
+    """Suspend a schedule."""
+    return await _set_suspended(context, request, True)
+
+
+async def resume(context: Context, request: web.Request) -> web.StreamResponse:
+    """Resume a schedule. Start times that it missed while suspended are skipped."""
+    return await _set_suspended(context, request, False)
+
+
+async def trigger(context: Context, request: web.Request) -> web.StreamResponse:
+    """Run the experiment of a schedule now."""
+    body = await parse_body(request, TriggerBody)
+    stored_schedule = _find_schedule(context.services.state.schedules, request)
+    task = validate_task_id(body.id) if body.id else f"{stored_schedule.name}-{secrets.token_hex(4)}"
+    return await submit_and_respond(context, task, stored_schedule.orchestration)
+
+
+async def delete_schedule(context: Context, request: web.Request) -> web.StreamResponse:
+    """Delete a schedule. Tasks that it has started continue."""
+    name = request.match_info["name"]
+    await await_write(context, context.services.execute(DropSchedule(name)))
+    return json_response(RemovalAnswer(name, **context.write_envelope))
+
+
+async def freezes(context: Context, request: web.Request) -> web.StreamResponse:
+    """List the current and future freezes, during which no task is accepted."""
+    read = await read_state(context, request)
+    return json_response(Freezes(freezes=_freeze_views(read.state.freezes, context.now_ms()), **read.envelope))
+
+
+async def create_freeze(context: Context, request: web.Request) -> web.StreamResponse:
+    """Create a freeze: a period during which no new task is accepted. Running tasks continue."""
+    body = await parse_body(request, FreezeBody)
+    new_freeze = Freeze(body.id or f"freeze-{secrets.token_hex(4)}", body.from_ms, body.to_ms, body.reason)
+    await await_write(context, context.services.execute(AddFreeze(new_freeze)))
+    return json_response(
+        Freezes(freezes=_freeze_views(context.services.state.freezes, context.now_ms()), **context.write_envelope),
+        status=201,
+    )
+
+
+async def delete_freeze(context: Context, request: web.Request) -> web.StreamResponse:
+    """Delete a freeze."""
+    name = request.match_info["id"]
+    await await_write(context, context.services.execute(DropFreeze(name)))
+    return json_response(RemovalAnswer(name, **context.write_envelope))
+
+
+async def _set_suspended(context: Context, request: web.Request, suspended: bool) -> web.StreamResponse:
+    await parse_body(request, EmptyBody)
+    stored_schedule = _find_schedule(context.services.state.schedules, request)
+    next_ms = next_due_ms(stored_schedule.when, context.now_ms(), stored_schedule.name)
+    await await_write(context, context.services.execute(SuspendSchedule(stored_schedule.name, suspended, next_ms)))
+    state = context.services.state
+    return json_response(
+        replace(_schedule_view(state.schedules[stored_schedule.name], state), **context.write_envelope)
+    )
+
+
+def _find_schedule(schedules_by_name: dict[str, Schedule], request: web.Request) -> Schedule:
+    name = request.match_info["name"]
+    if name not in schedules_by_name:
+        raise NotFound(f"there is no schedule {name[:100]!r}", hint=InspectWith("raftchaos schedule list", "all"))
+    return schedules_by_name[name]
+
+
+def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
+    upcoming = () if schedule.suspended else tuple(_upcoming_times(schedule))
+    firings = tuple(
+        FiringView(firing.at_ms, firing.task, firing.reason, _task_outcome(state, firing.task))
+        for firing in schedule.firings
+    )
+    return ScheduleView(
+        name=schedule.name,
+        description=schedule.orchestration.description,
+        when=_describe_timing(schedule.when),
+        time_zone=schedule.when.time_zone,
+        policy=schedule.policy,
+        suspended=schedule.suspended,
+        upcoming_ms=upcoming,
+        firings=firings,
+        digest=schedule.digest,
+        saved_by=schedule.saved_by,
+    )
+
+
+def _task_outcome(state: ClusterState, task: str) -> str:
+    """Return a task's verdict, its status if it is unfinished, or "" if the state no longer has it."""
+    if task in state.tasks:
+        return state.tasks[task].status
+    return decode_summary(state.finished[task]).verdict if task in state.finished else ""
+
+
+def _upcoming_times(schedule: Schedule) -> Iterator[int]:
+    """Yield the next start times. A random schedule reveals only the first, so that the others stay a surprise."""
+    due_ms = schedule.next_ms
+    for _ in range(1 if schedule.when.mean_seconds else _MAX_UPCOMING_TIMES):
+        if not due_ms:
+            return
+        yield due_ms
+        due_ms = next_due_ms(schedule.when, due_ms, schedule.name)
+
+
+def _describe_timing(when: ScheduleTiming) -> str:
+    if when.cron:
+        return when.cron
+    if when.at_ms:
+        return "once"
+    interval = f"every {_format_duration(when.mean_seconds)} on average"
+    return f"{interval}, {when.window}" if when.window else interval
+
+
+def _freeze_views(freezes_by_id: dict[str, Freeze], now_ms: int) -> tuple[FreezeView, ...]:
+    """Return the freezes that have not ended, ordered by their start."""
+    periods = [period for period in freezes_by_id.values() if period.to_ms > now_ms]
+    periods.sort(key=lambda period: (period.from_ms, period.id))
+    return tuple(FreezeView(period.id, period.from_ms, period.to_ms, period.reason) for period in periods)
+
+
+def _format_duration(seconds: float) -> str:
+    """Format a duration between a minute and a year, in the largest unit that fits into it twice."""
+    unit_seconds, unit = next((length, name) for length, name in _TIME_UNITS if seconds >= 2 * length)
+    return f"{seconds / unit_seconds:.3g} {unit}"

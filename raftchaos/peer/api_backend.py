@@ -1,0 +1,235 @@
+"""The backend of the HTTP API: a facade that delegates each operation to a component of the peer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos._version import VERSION
+from raftchaos.agent.agent import Agent
+from raftchaos.agent.capability_check import CapabilityChecker
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.halts import LocalHalts
+from raftchaos.agent.membership import MembershipManager
+from raftchaos.agent.proxy_manager import ProxyManager
+from raftchaos.analytics.analyst.process import AnalystProcess
+from raftchaos.api.events import EventFeed
+from raftchaos.consensus.replica import Replica
+from raftchaos.core.apply.tasks import existing_task_result
+from raftchaos.core.fsm.backup import Backup
+from raftchaos.core.fsm.backup import encode as encode_backup
+from raftchaos.core.fsm.commands import Resume, SubmitTask
+from raftchaos.core.fsm.dedup import submission_request_id
+from raftchaos.core.fsm.state import ClusterState, HaltRecord
+from raftchaos.core.planning.admission import admit
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.ports.api_backend import DriftReport, ProxyRecord, raise_for_result
+from raftchaos.core.ports.components import DryRunDetails, Lease, ProposalResult
+from raftchaos.core.stats.traffic_totals import TrafficTotals
+from raftchaos.errors import NotFound, Refused
+from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.http_server.shares import SingleFlight
+from raftchaos.model.api.cluster import JoinAnswer, JoinBody
+from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.peer.analytics_feed import AnalyticsFeed
+from raftchaos.peer.drift_check import DriftChecker
+from raftchaos.peer.fanout import PeerFanout
+from raftchaos.peer.health import NodeHealth
+from raftchaos.peer.pod_lookup import resolve_pods
+from raftchaos.peer.processes import PeerProcesses
+from raftchaos.peer.readiness import ReadinessMonitor
+from raftchaos.peer.report_store import ReportStore
+from raftchaos.peer.security.access import AccessManager
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.security.join import check_reachable
+from raftchaos.telemetry.audit_file import AuditFile
+
+
+@dataclass
+class PeerBackend:
+    """The implementation of `PeerServices`, which documents the operations in full."""
+
+    peer: PeerContext
+    replica: Replica
+    agent: Agent
+    halts: LocalHalts
+    proxy_manager: ProxyManager
+    membership: MembershipManager
+    capability_checker: CapabilityChecker
+    executor: FaultExecutor
+    feed: EventFeed
+    readiness: ReadinessMonitor
+    children: PeerProcesses
+    render_metrics: Callable[[], str]
+    """Returns the metrics as text."""
+    analyst: AnalystProcess
+    analytics_feed: AnalyticsFeed
+    node_health: NodeHealth
+    audit_file: AuditFile
+    identity: PeerIdentity | None
+    """The peer's TLS credentials, or None with `--insecure`."""
+    lease: Lease
+    drift_checker: DriftChecker
+    records: ReportStore
+
+    def __post_init__(self) -> None:
+        # These members of `PeerServices` are plain values, or are delegated unchanged.
+        self.name = self.peer.name
+        self.cluster = self.replica.config.cluster_id
+        self.insecure = self.identity is None
+        self.access = AccessManager(self.peer, self.identity)
+        self.peers = PeerFanout(self.peer, self.identity)
+        self.status = self.replica.status
+        self.replication_lag = self.replica.replication_lag
+        self.figures = self.replica.figures
+        self.processes = self.children.resource_usage
+        self.restarts = self.children.restarts
+        self.health = self.readiness.health
+        self.health_score = self.node_health.score
+        self.active_faults = self.agent.active_faults
+        self.observed_faults = SingleFlight(self.executor.inventory)
+        self.read_audit_trail = self.audit_file.read
+        self.events = self.feed.stream
+        self.metrics_text = self.render_metrics
+        self.execute = self.peer.write
+        self.halt = self.halts.halt
+        self.remove_node = self.membership.remove
+        self.promote_node = self.membership.promote
+        self.proxies = SingleFlight(self.proxy_manager.records)
+        self.remove_proxy = self.proxy_manager.remove
+
+    # ---- Reads
+
+    @property
+    def analytics(self) -> AnalystReport:
+        """The analyst's last report, for the metrics."""
+        report = self.analyst.report
+        return replace(report, dropped_events={**report.dropped_events, "queue": self.analytics_feed.dropped})
+
+    @property
+    def checkpoint(self) -> tuple[int, str]:
+        """The log index and state hash of the state machine's latest checkpoint."""
+        return self.peer.machine.checkpoint
+
+    @property
+    def traffic(self) -> TrafficTotals:
+        """The traffic that the proxy process has relayed."""
+        return self.children.traffic
+
+    @property
+    def fault_look(self) -> DriftReport:
+        """The result of the latest scan of the machine for faults."""
+        return self.drift_checker.latest
+
+    @property
+    def certificate_expiry(self) -> float:
+        """The Unix time at which this peer's certificate expires, or 0 without TLS."""
+        return self.identity.validity.not_after if self.identity is not None else 0.0
+
+    @property
+    def last_confirmed_at(self) -> float:
+        """The Unix time of the latest ping that a leader has answered, or 0 if there is none."""
+        clock = self.peer.clock
+        ping_sent_at = self.lease.end - limits.LEASE_SECONDS
+        return clock.wall() - clock.boot() + ping_sent_at if self.lease.end else 0.0
+
+    @property
+    def state(self) -> ClusterState:
+        """The latest applied cluster state."""
+        return self.peer.state
+
+    @property
+    def applied_index(self) -> int:
+        """The index of the latest applied log entry."""
+        return self.peer.machine.applied_index
+
+    def state_hash(self) -> str:
+        """Return a hash of the applied state."""
+        return self.peer.machine.state_hash()
+
+    @property
+    def unsupported_faults(self) -> Mapping[str, str]:
+        """The fault types that this node cannot inject, each with the reason."""
+        return self.executor.unsupported
+
+    def local_halts(self) -> Sequence[HaltRecord]:
+        """Return the halts that this peer obeys but that are not in the log yet."""
+        return self.halts.uncommitted
+
+    async def read_barrier(self) -> int:
+        """Wait until the local state includes every write that was committed before this call."""
+        return await self.replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
+
+    def backup(self) -> bytes:
+        """Return an encoded backup of the applied state."""
+        machine = self.peer.machine
+        wall_ms = int(self.peer.clock.wall() * 1000)
+        saved = Backup(self.cluster, self.name, VERSION, machine.applied_index, wall_ms, machine.snapshot())
+        return encode_backup(saved)
+
+    # ---- Writes
+
+    async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+        """Return the experiment with its pod rules resolved to pods."""
+        return await resolve_pods(orchestration, self.state.nodes)
+
+    async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
+        """Dry-run a task on its target nodes, and return the actions of each step. Raises `Refused` if they cannot."""
+        if self._is_accepted(task):
+            return ()  # The dry run would conflict with the task's own running steps.
+        pod_nodes = [node for step in orchestration.steps for node in step.nodes]
+        await self.capability_checker.wait_until_healthy(pod_nodes or orchestration.targets.names)
+        admission = admit(self.state, task, orchestration, int(self.peer.clock.wall() * 1000))
+        if admission.task is None or (admission.refusals and not admission.only_lacks_capabilities):
+            return ()  # The submission itself will be refused.
+        try:
+            return await self.capability_checker.check(orchestration, admission.task.targets)
+        # This may be a retry of a submission that was accepted without this peer knowing yet.
+        except Refused:
+            await self.read_barrier()
+            if not self._is_accepted(task):
+                raise
+            return ()
+
+    def _is_accepted(self, task: str) -> bool:
+        return task in self.state.tasks or task in self.state.finished
+
+    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
+        """Submit a task. Repeating the same submission has no further effect."""
+        outcome = await self.peer.write(SubmitTask(task, orchestration), submission_request_id(task))
+        # A concurrent submission with this task ID has the same request ID, so the outcome may belong to that one.
+        existing_result = existing_task_result(self.state, task, orchestration)
+        raise_for_result(existing_result or outcome.result)
+        return outcome
+
+    async def join(self, body: JoinBody) -> JoinAnswer:
+        """Admit a new peer, and return the cluster's members and the peer's certificate."""
+        key = self.access.validate_join(body)
+        if body.name not in self.replica.members:
+            check_reachable(body.raft_address, self.replica.members.values())
+        if body.token:
+            await self.access.spend_join_token(body)
+        await self.membership.join(body, key)
+        certificate, authorities = self.access.sign_join(body) or ("", "")
+        members = {**self.replica.members, body.name: body.raft_address}
+        return JoinAnswer(self.cluster, members, certificate, authorities)
+
+    async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
+        """Lift these halts, or all if None, and return their IDs. Raises `NotFound` for an unknown halt."""
+        in_force = {*self.state.halts, *(halt.id for halt in self.halts.uncommitted)}
+        to_lift = sorted(in_force) if halts is None else sorted(set(halts))
+        unknown = [halt for halt in to_lift if halt not in in_force]
+        if unknown:
+            raise NotFound(f"there is no halt {unknown[0]!r}; in force: {', '.join(sorted(in_force)) or 'none'}")
+        outcome = await self.peer.write(Resume(to_lift))
+        lifted: Sequence[str] = outcome.result["lifted"]
+        return lifted
+
+    # ---- Proxies
+
+    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
+        """Add a proxy to this node and return its record."""
+        return (await self.proxy_manager.add(name, listen, upstream, *files, cluster=cluster)).to_record()

@@ -1,0 +1,99 @@
+"""Scatter-gather queries to other peers, sent through their HTTP API with this peer's certificate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping
+
+from raftchaos import limits
+from raftchaos.agent.context import PeerContext
+from raftchaos.client import Client, Credentials
+from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.ports.api_backend import FanoutResult
+from raftchaos.errors import RaftchaosError
+from raftchaos.http_server.shares import SlotPool
+from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.peer.security.identity import PeerIdentity
+
+MAX_REASON_LENGTH = 200  # Bounded because the text may come from the other peer.
+
+
+class PeerFanout:
+    """Sends API requests to the other peers of the cluster."""
+
+    def __init__(self, peer: PeerContext, identity: PeerIdentity | None) -> None:
+        """Create the client. `identity` is None if the peer runs with `--insecure`."""
+        self._peer = peer
+        self._identity = identity
+        self._fair_queue = SlotPool()
+
+    async def query_all(
+        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
+    ) -> FanoutResult:
+        """Query these nodes, or all others, and return their responses and the reason for each missing one."""
+        failed_last = sorted(self._peer.state.nodes.values(), key=lambda node: node.status is NodeStatus.FAILED)
+        addresses = {node.name: node.api_address for node in failed_last if node.name != self._peer.name}
+        unknown_nodes = [name for name in nodes or () if name not in addresses and name != self._peer.name]
+        recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
+        gathered = await self._fair_queue.run(
+            limits.MAX_FANOUT_QUERIES, caller_queue_class(), self._gather(path, query, recipients)
+        )
+        return FanoutResult(
+            gathered.answers,
+            {**gathered.unanswered, **dict.fromkeys(unknown_nodes, "it is no longer a node of the cluster")},
+        )
+
+    async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
+        """Forward a request to one node and return the body of its response."""
+        address = self._peer.state.nodes[node].api_address
+        async with Client([address], credentials=self._credentials(), timeout=limits.FANOUT_TIMEOUT) as client:
+            return (await client.relay(method, target, body or None)).body
+
+    def _credentials(self) -> Credentials:
+        if self._identity is None:
+            return Credentials(insecure=True)
+        return Credentials(context=self._identity.contexts.api_client_context())
+
+    async def _gather(self, path: str, query: Mapping[str, str], recipients: Mapping[str, str]) -> FanoutResult:
+        if not recipients:
+            return FanoutResult({}, {})
+        answers: dict[str, bytes] = {}
+        unanswered = dict.fromkeys(recipients, f"it was not contacted within {limits.FANOUT_TIMEOUT:g} s")
+        concurrency_limit = asyncio.Semaphore(limits.FANOUT_CONCURRENCY)
+
+        async def query_node(client: Client, name: str, address: str) -> None:
+            async with concurrency_limit:
+                unanswered[name] = f"it did not respond within {limits.FANOUT_TIMEOUT:g} s"
+                try:
+                    body = await client.raw_analytics(
+                        path,
+                        query,
+                        peer=address,
+                        max_bytes=limits.MAX_PEER_RESPONSE_BYTES,
+                        timeout=limits.FANOUT_TIMEOUT,
+                    )
+                except RaftchaosError as error:
+                    unanswered[name] = _printable_reason(error)
+                    return
+            if sum(map(len, answers.values())) + len(body) > limits.MAX_FANOUT_BYTES:
+                unanswered[name] = (
+                    f"the peers returned more than {limits.MAX_FANOUT_BYTES} bytes: request a shorter time range"
+                )
+                return
+            answers[name] = body
+            del unanswered[name]
+
+        async with Client(list(recipients.values()), credentials=self._credentials()) as client:
+            try:
+                async with asyncio.timeout(limits.FANOUT_TIMEOUT), asyncio.TaskGroup() as group:
+                    for name, address in recipients.items():
+                        group.create_task(query_node(client, name, address))
+            except TimeoutError:
+                pass  # `unanswered` already has a reason for each missing response.
+        return FanoutResult(answers, unanswered)
+
+
+def _printable_reason(error: RaftchaosError) -> str:
+    """Return an error's message as one bounded line of printable text."""
+    line = " ".join(error.message.split())
+    return "".join(character for character in line if character.isprintable())[:MAX_REASON_LENGTH] or error.spec.code

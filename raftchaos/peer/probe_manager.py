@@ -1,0 +1,172 @@
+"""Connects the probe process, the load process and the analyst to the components that use their results.
+
+Traffic is passed around in *traffic buckets*, each of which holds the serialized statistics of one second.
+
+Steady-state probes, hooks and notifiers share the probe process through `ProbeMultiplexer`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.hooks import HookRunner
+from raftchaos.agent.sample_reporter import SampleReporter
+from raftchaos.analytics.analyst.process import AnalystProcess
+from raftchaos.clock import Clock
+from raftchaos.config import PeerSettings
+from raftchaos.model.probes.failures import ProbeFailure, ProbeProcessUnresponsive
+from raftchaos.model.state.events import Event
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.runs import RunId
+from raftchaos.peer.analytics_feed import AnalyticsFeed
+from raftchaos.peer.health import NodeHealth
+from raftchaos.peer.report_store import ReportStore
+from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.messages import ProbeResult
+from raftchaos.probes.process import LoadProcess, ProbeProcess
+from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.live_events import LiveEvents
+
+_NO_REPEAT_INTERVAL_SECONDS: Final = 3600.0
+"""A probe interval so long that the probe process in effect runs the probe only once."""
+
+
+class ProbeMultiplexer:
+    """Merges the probes of several owners into the single set that the probe process runs."""
+
+    def __init__(self, set_all_probes: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
+        """Create the multiplexer. `set_all_probes` replaces the running probes, whose results go to `on_result`."""
+        self._set_all_probes = set_all_probes
+        self._probes_by_owner: dict[str, Mapping[str, ResolvedProbe]] = {}
+        self._pending_results: dict[str, asyncio.Future[ProbeFailure | None]] = {}
+        self._one_off_count = 0
+
+    def set_probes(self, owner: str, probes: Mapping[str, ResolvedProbe]) -> None:
+        """Replace the probes of one owner, and leave those of the others running."""
+        self._probes_by_owner[owner] = probes
+        if not probes:
+            del self._probes_by_owner[owner]
+        self._set_all_probes({key: probe for owned in self._probes_by_owner.values() for key, probe in owned.items()})
+
+    async def run_once(self, probe: ResolvedProbe) -> ProbeFailure | None:
+        """Run a probe once and return its failure, or None if it passed."""
+        self._one_off_count += 1
+        key = f"once/{self._one_off_count}"
+        answer: asyncio.Future[ProbeFailure | None] = asyncio.get_running_loop().create_future()
+        self._pending_results[key] = answer
+        self.set_probes(key, {key: replace(probe, interval_seconds=_NO_REPEAT_INTERVAL_SECONDS)})
+        try:
+            async with asyncio.timeout(probe.timeout_seconds + limits.PROBES_SILENCE_TIMEOUT):
+                return await answer
+        except TimeoutError:
+            return ProbeProcessUnresponsive()
+        finally:
+            del self._pending_results[key]
+            self.set_probes(key, {})
+
+    def on_result(self, result: ProbeResult) -> None:
+        """Deliver the result of a `run_once` probe, and ignore all others."""
+        if result.key in self._pending_results and not self._pending_results[result.key].done():
+            self._pending_results[result.key].set_result(result.failure)
+
+
+class Monitoring:
+    """The main process's side of probes, loads, hooks, health and analytics."""
+
+    def __init__(
+        self,
+        settings: PeerSettings,
+        peer: PeerContext,
+        clock: Clock,
+        counts: PeerCounters,
+        proxy: ProxySupervisor,
+        *,
+        reverting: Callable[[], Sequence[str]],
+        on_bucket: Callable[[bytes], None],
+    ) -> None:
+        """Create and connect the components.
+
+        Args:
+            reverting: Returns the IDs of the runs whose revert has failed so far.
+            on_bucket: Receives each traffic bucket of the proxies.
+        """
+        data_dir = settings.data_dir
+        self._peer = peer
+        self._bucket_listener = on_bucket
+        self._live_events = LiveEvents(counts)
+        self.analyst = AnalystProcess(data_dir, settings.name, clock)
+        self.health = NodeHealth(settings.name, data_dir, clock=clock, analyst=self.analyst, reverting=reverting)
+        permissions = _probe_permissions(settings)
+        self.probes = ProbeProcess(clock, permissions, self._on_probe_result)
+        self.probe_multiplexer = ProbeMultiplexer(self.probes.set_probes)
+        self._hooks = HookRunner(peer, partial(self.probe_multiplexer.set_probes, "hooks"))
+        self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
+        self.load = LoadProcess(clock, permissions, self.analytics_feed.on_load)
+        self._sample_reporter = SampleReporter(
+            peer,
+            set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
+            set_loads=self.load.set_loads,
+            set_write_audits=self.load.set_audits,
+            latest_health=lambda: self.health.sample,
+            latest_analysis=self.analyst.request_report,
+        )
+        self.load.on_audit_report = self._sample_reporter.on_write_audit
+        self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples)
+        self.analytics_feed.run_ended_at = self._run_ended_at
+        self.analytics_feed.on_bucket = self._on_bucket
+        self.analytics_feed.on_load_bucket = self._on_load_bucket
+        peer.machine.events.subscribe(self._on_event)
+
+    def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
+        """Return the coroutines that must run for the lifetime of the peer."""
+        components = (
+            self.analyst,
+            self.analytics_feed,
+            self._sample_reporter,
+            self._hooks,
+            self.probes,
+            self.load,
+            self.report_store,
+        )
+        return tuple(component.run() for component in components)
+
+    def _on_probe_result(self, result: ProbeResult) -> None:
+        """Pass a probe result to all consumers. Each ignores the keys that are not its own."""
+        self._sample_reporter.on_probe_result(result.key, result.failure, result.took_ms, result.measured_value)
+        self._hooks.on_result(result.key, result.failure)
+        self.probe_multiplexer.on_result(result)
+
+    def _on_event(self, event: Event) -> None:
+        if self._peer.log.status().ready:  # Entries that are replayed at startup have already been counted.
+            self._live_events.on_event(event, self._peer.state)
+            self.analytics_feed.on_event(event)
+            self.report_store.on_event(event)
+
+    def _on_bucket(self, bucket: bytes) -> None:
+        self._sample_reporter.on_bucket(bucket)
+        self._bucket_listener(bucket)
+        self.report_store.on_bucket(bucket)
+
+    def _on_load_bucket(self, key: str, bucket: bytes) -> None:
+        self._sample_reporter.on_load_bucket(key, bucket)
+        self.report_store.on_load_bucket(key, bucket)
+
+    def _run_ended_at(self, run_id: str) -> float | None:
+        """Return the Unix time at which a run ended, None if it has not, or the current time if it is unknown."""
+        run = self._peer.state.runs.get(RunId.parse(run_id))
+        if run is not None and not run.ended:
+            return None
+        return self._peer.clock.wall() if run is None else run.ended_ms / 1000
+
+
+def _probe_permissions(settings: PeerSettings) -> ProbePolicy:
+    """Return the restrictions that this peer imposes on the probes and loads of experiments."""
+    return ProbePolicy(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)

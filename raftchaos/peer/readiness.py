@@ -1,0 +1,207 @@
+"""The liveness and readiness checks of a peer, and the reasons why its node is degraded.
+
+A degraded node gets no new runs. The checks cover the event loop, the disk, the replica and the child processes.
+
+`DiskHealth` makes test writes, to detect a full, failing or slow disk before Raft depends on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import time
+from collections import deque
+from pathlib import Path
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.agent.agent import Agent
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.data_directory import disk_space_problems
+from raftchaos.agent.proxy_manager import ProxyManager
+from raftchaos.agent.registration import Registration
+from raftchaos.consensus.replica import Replica
+from raftchaos.core.ports.api_backend import PeerHealth
+from raftchaos.faults.reaper.supervisor import ReaperSupervisor
+from raftchaos.proxy.control.supervisor import ProxySupervisor
+
+_TEST_ALLOCATION_BYTES: Final = 256 * 1024
+"""The size of a test allocation, which is the only way to detect an exhausted quota."""
+_SLOW_SYNC_STREAK: Final = 3
+"""The number of consecutive slow syncs after which a disk counts as slow. Every disk is slow occasionally."""
+
+
+class DiskHealth:
+    """Checks the data directory of a running peer. The Raft files must already exist."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._raft_dir = data_dir / "raft"
+        # Keeping it open prevents the reuse of its inode.
+        self._raft_dir_fd = os.open(self._raft_dir, os.O_RDONLY | os.O_DIRECTORY)
+        self._sync_fd = -1  # An unnamed file, whose single byte is written and synced like a Raft vote.
+        self._sync_seconds = deque([0.0], _SLOW_SYNC_STREAK)
+
+    def problems(self) -> list[str]:
+        """Return a message for each problem. This blocks for as long as the disk takes to respond."""
+        try:
+            is_same_directory = os.path.samestat(os.stat(self._raft_dir), os.fstat(self._raft_dir_fd))
+        except FileNotFoundError:
+            is_same_directory = False
+        if not is_same_directory:
+            return [f"{self._raft_dir} was deleted or replaced while the peer runs: new data is lost when it ends"]
+        return disk_space_problems(self._data_dir) or self._test_write()
+
+    def _test_write(self) -> list[str]:
+        """Write and sync a file, because quotas, permissions, failures and slowness show up only then."""
+        try:
+            descriptor = self._open_temporary_file()
+            try:
+                os.posix_fallocate(descriptor, 0, _TEST_ALLOCATION_BYTES)
+            finally:
+                os.close(descriptor)
+            if self._sync_fd < 0:
+                self._sync_fd = self._open_temporary_file()
+            started_at = time.monotonic()
+            os.pwrite(self._sync_fd, b"\0", 0)
+            os.fdatasync(self._sync_fd)
+            self._sync_seconds.append(time.monotonic() - started_at)
+        except OSError as error:
+            # The file system does not support the test.
+            if error.errno in (errno.EOPNOTSUPP, errno.EINVAL, errno.EISDIR):
+                return []
+            return [f"nothing can be written to its data directory: {error.strerror}"]
+        if len(self._sync_seconds) == _SLOW_SYNC_STREAK and min(self._sync_seconds) > limits.MAX_DISK_SYNC_SECONDS:
+            return [
+                f"its disk needs more than {limits.MAX_DISK_SYNC_SECONDS:g} s for a synced write: "
+                "it may be too late to vote"
+            ]
+        return []
+
+    def _open_temporary_file(self) -> int:
+        return os.open(self._data_dir, os.O_WRONLY | os.O_TMPFILE, 0o600)
+
+    def close(self) -> None:
+        """Close the files."""
+        os.close(self._raft_dir_fd)
+        # A hanging check may resume later, and must not write to a reused descriptor.
+        sync_fd = self._sync_fd
+        self._sync_fd = -1
+        if sync_fd >= 0:
+            os.close(sync_fd)
+
+
+_LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
+_LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
+_DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
+_DISK_TIMEOUT_SECONDS: Final = 5.0  # A slower disk check marks the node as degraded.
+
+
+class EventLoopLag:
+    """An exponentially weighted moving average of the event loop's lag, in seconds.
+
+    Each measurement is capped, so that a single stall cannot degrade the node and cause experiments to be refused.
+    """
+
+    def __init__(self) -> None:
+        self.average = 0.0
+
+    def add(self, lag: float) -> None:
+        """Add a measurement, in seconds."""
+        self.average += _LAG_SMOOTHING * (min(lag, 2 * limits.MAX_LOOP_LAG) - self.average)
+
+
+class ReadinessMonitor:
+    """Monitors the event loop, the disk and the other components of the peer."""
+
+    def __init__(
+        self,
+        data_dir: Path,
+        peer: PeerContext,
+        *,
+        replica: Replica,
+        agent: Agent,
+        registration: Registration,
+        reaper: ReaperSupervisor,
+        proxy: ProxySupervisor,
+        proxies: ProxyManager,
+    ) -> None:
+        self._disk = DiskHealth(data_dir)
+        self._peer = peer
+        self._replica = replica
+        self._agent = agent
+        self._registration = registration
+        self._reaper = reaper
+        self._proxy = proxy
+        self._proxies = proxies
+        self._loop_lag = EventLoopLag()
+        self._disk_problems: list[str] = []
+        self._disk_check_started_at = float("inf")
+
+    def degraded_reasons(self) -> list[str]:
+        """Return the reasons why this node should get no new runs. They are sent to the leader with every ping."""
+        reasons = list(self._agent.problems())
+        if not self._proxy.ready:
+            reasons.append("its proxy process is restarting")
+        if not self._reaper.running:
+            reasons.append("its reaper process is restarting")
+        if self._loop_lag.average > limits.MAX_LOOP_LAG:
+            reasons.append(f"its event loop is late by more than {limits.MAX_LOOP_LAG:g} s")
+        if self._peer.clock.boot() - self._disk_check_started_at > _DISK_TIMEOUT_SECONDS:
+            reasons.append(
+                f"the disk of its data directory has not responded for more than {_DISK_TIMEOUT_SECONDS:g} s"
+            )
+        if self._replica.recovering:
+            reasons.append("it was restored from a backup, and has no vote until it has caught up with a leader")
+        return [*reasons, *self._disk_problems]
+
+    def health(self) -> PeerHealth:
+        """Return the result for `/healthz` and `/readyz`.
+
+        A peer is not ready until it has registered: the registry still holds its previous incarnation, and may be about
+        to mark that node and all its runs as failed.
+        """
+        live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility
+        status = self._replica.status()
+        reasons = [*self.degraded_reasons(), *self._proxies.problems()]
+        if self._peer.machine.incompatibility:
+            reasons.insert(0, self._peer.machine.incompatibility)
+        elif not live:
+            reasons.insert(0, f"its replica has stopped: {self._replica.failure}")
+        elif status.leader is None:
+            reasons.insert(0, "it knows no leader")
+        elif not status.ready:
+            reasons.insert(0, "it has not caught up with the log yet")
+        elif not self._registration.registered:
+            reasons.insert(0, "it is not registered yet: faults that its previous start left are reverted first")
+        return PeerHealth(live, live and status.ready and self._registration.registered, tuple(reasons))
+
+    async def run(self) -> None:
+        """Measure the event loop's lag and check the disk, until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._watch_loop())
+                group.create_task(self._watch_disk())
+        finally:
+            self._disk.close()
+
+    async def _watch_disk(self) -> None:
+        while True:
+            self._disk_check_started_at = self._peer.clock.boot()
+            try:
+                self._disk_problems = await asyncio.to_thread(self._disk.problems)
+            except OSError as error:
+                self._disk_problems = [f"the disk of its data directory fails: {error.strerror}"]
+            self._disk_check_started_at = float("inf")
+            await asyncio.sleep(_DISK_CHECK_INTERVAL_SECONDS)
+
+    async def _watch_loop(self) -> None:
+        expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS
+        while True:
+            await asyncio.sleep(_LAG_PROBE_INTERVAL_SECONDS)
+            now = self._peer.clock.boot()
+            lag = max(0.0, now - expected_at)
+            self._peer.meter.loop_late(lag)
+            self._loop_lag.add(lag)
+            expected_at = self._peer.clock.boot() + _LAG_PROBE_INTERVAL_SECONDS

@@ -1,0 +1,151 @@
+"""Issues tokens and certificates for the API, and checks the requests of peers that want to join."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from raftchaos import limits
+from raftchaos.agent.context import PeerContext
+from raftchaos.core.fsm.commands import CreateJoinToken, CreateToken, RevokeToken, SpendJoinToken, TrustAuthority
+from raftchaos.errors import HostEnvironmentError, Refused
+from raftchaos.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    public_key_digest,
+    public_key_from_csr,
+    subject_alt_names,
+)
+from raftchaos.identity.subjects import Subject
+from raftchaos.identity.tokens import new_api_token, new_join_token
+from raftchaos.model.api.access import IssuedToken
+from raftchaos.model.api.cluster import JoinBody
+from raftchaos.peer.security.identity import PeerIdentity
+
+
+@dataclass
+class AccessManager:
+    """The implementation of `AccessServices`. `identity` is None if the peer runs with `--insecure`."""
+
+    peer: PeerContext
+    identity: PeerIdentity | None
+
+    @property
+    def certificate(self) -> bytes:
+        """This peer's TLS certificate, or empty without TLS."""
+        return self.identity.contexts.leaf if self.identity is not None else b""
+
+    async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
+        """Create an API token that is valid for `seconds`."""
+        token = new_api_token()
+        fingerprint = self._require_identity().fingerprint
+        outcome = await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
+        return IssuedToken(token.id, f"{token.text}@{fingerprint}", outcome.result["expires"])
+
+    async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:
+        """Sign a client's certificate request, and return the chain and the trusted CAs as PEM."""
+        identity = self._require_identity()
+        authority = self.signing_authority()
+        token = new_api_token()
+        # The certificate is listed as a token whose secret has been discarded.
+        subject = Subject(identity.cluster, role, (name,), token.id)
+        chain = authority.sign(request.encode(), subject, hosts=[], now=identity.now(), seconds=seconds).decode()
+        await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
+        return chain, identity.contexts.authorities.decode()
+
+    async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
+        """Create a join token that is valid for `seconds`, and for only one join if `single` is true."""
+        token = new_join_token(self._require_identity().fingerprint)
+        outcome = await self.peer.write(CreateJoinToken(token.id, token.public_key, seconds, single))
+        return IssuedToken(token.id, token.text, outcome.result["expires"])
+
+    async def revoke_token(self, token: str) -> str:
+        """Revoke a token and return its ID."""
+        return str((await self.peer.write(RevokeToken(token))).result["id"])
+
+    async def rotate_ca(self) -> str:
+        """Start a CA rotation by creating and trusting a new CA, and return its fingerprint."""
+        identity = self._require_identity()
+        self.signing_authority()
+        authority = CertificateAuthority.create(identity.cluster)
+        try:
+            async with asyncio.timeout(limits.WRITE_TIMEOUT):
+                await asyncio.to_thread(identity.folder.write_authority, authority)
+        except TimeoutError:
+            raise HostEnvironmentError(
+                "the key of the new CA could not be written to disk in time, so nothing changed"
+            ) from None
+        await self.peer.write(TrustAuthority(authority.fingerprint, certificate_to_pem(authority.certificate).decode()))
+        return authority.fingerprint
+
+    # ---- Joining
+
+    async def spend_join_token(self, body: JoinBody) -> None:
+        """Record the use of a joining peer's token. Raises `Unauthenticated` if the token is not valid."""
+        await self.peer.write(SpendJoinToken(body.token, body.name, body.directory))
+
+    def validate_join(self, body: JoinBody) -> str | None:
+        """Validate a join request before anything is written for it.
+
+        Returns:
+            The hash of the joining peer's public key, or None if it requests no certificate.
+
+        Raises:
+            Refused: If the peer was removed, its TLS mode differs from the cluster's, or this peer cannot sign.
+            UsageError: If a host name cannot appear in a certificate.
+        """
+        if body.directory in self.peer.state.access.revoked:
+            raise Refused(
+                f"the data directory of {body.name} belonged to a node that was removed",
+                hint="start it with an empty data directory (--data-dir)",
+            )
+        wants_certificate = bool(body.request)
+        if wants_certificate != (self.identity is not None and not self.identity.uses_external_ca):
+            raise Refused(
+                f"this cluster {self._describe_tls_mode()}, and {body.name} "
+                + ("requests a certificate from the cluster's CA" if wants_certificate else "requests no certificate"),
+                hint="start it with the same options --insecure, --tls-cert, --tls-key and --tls-ca as the others",
+            )
+        if not wants_certificate:
+            return None
+        self.signing_authority()
+        subject_alt_names(body.hosts)
+        return public_key_digest(public_key_from_csr(body.request.encode()))
+
+    def signing_authority(self) -> CertificateAuthority:
+        """Return the signing CA with its key. Raises `Refused`, naming the voters to ask, if the key is not here."""
+        identity = self._require_identity()
+        if identity.uses_external_ca:
+            raise Refused("this cluster's certificates are signed by its owner's CA", hint="have that CA sign it")
+        access = self.peer.state.access
+        nodes = self.peer.state.nodes
+        authority = identity.signer(access.signer) if access.signer else identity.signer()
+        if authority is None:
+            voters = self.peer.log.status().quorum.voters
+            voter_addresses = [nodes[name].api_address for name in voters if name in nodes and name != identity.name]
+            raise Refused(
+                f"{identity.name} does not have the CA's key (yet)",
+                hint=f"ask {' or '.join(voter_addresses) or 'a voter'}",
+                details={"ask": voter_addresses},
+            )
+        return authority
+
+    def sign_join(self, body: JoinBody) -> tuple[str, str] | None:
+        """Return a joining peer's certificate and the CAs to trust as PEM, or None if it requested no certificate."""
+        if self.identity is None or not body.request:
+            return None
+        chain = self.identity.sign(self.signing_authority(), body.request, body.name, body.directory, body.hosts)
+        return chain, self.identity.contexts.authorities.decode()
+
+    def _describe_tls_mode(self) -> str:
+        if self.identity is None:
+            return "runs with --insecure"
+        return "has certificates of its owner's CA" if self.identity.uses_external_ca else "has a CA of its own"
+
+    def _require_identity(self) -> PeerIdentity:
+        if self.identity is None:
+            raise Refused(
+                "this cluster runs with --insecure: it has no certificates, and its tokens would protect nothing",
+                hint="for a secure cluster start its peers without --insecure",
+            )
+        return self.identity

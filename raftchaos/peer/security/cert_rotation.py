@@ -1,0 +1,257 @@
+"""Keeps a running peer's certificates valid, and rotates the cluster's certificate authority (CA).
+
+Every peer trusts the CAs in the replicated state, renews its certificate in time, and reports which CAs it trusts and
+which one issued its certificate. Voters also fetch the CAs' private keys. From these reports the leader advances a
+rotation: the new CA starts signing once all nodes trust it, and the old CA is dropped once no node uses it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+from typing import Final
+
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.wakeups import wait_for_event
+from raftchaos.core.fsm.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
+from raftchaos.errors import RaftchaosError
+from raftchaos.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    cluster_of,
+    key_to_pem,
+    load_certificates,
+)
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.records.record import PeerMessage, Texts
+
+LOGGER = logging.getLogger(__name__)
+POLL_INTERVAL_SECONDS: Final = 1.0
+_MIN_CHECK_INTERVAL_SECONDS: Final = POLL_INTERVAL_SECONDS / 10  # Lets one check cover a burst of applied commands.
+
+
+class CaKeyRequest(PeerMessage, frozen=True):
+    """A voter's request for the private key of a CA."""
+
+    fingerprint: str
+
+
+class CaKeyResponse(PeerMessage, frozen=True):
+    """The private key of a CA, as PEM."""
+
+    fingerprint: str
+    key: str
+
+
+class CertificateRequest(PeerMessage, frozen=True):
+    """A member's request for a new certificate, with a signing request as PEM."""
+
+    request: str
+    hosts: Texts
+
+
+class CertificateResponse(PeerMessage, frozen=True):
+    """A signed certificate followed by that of its CA, as PEM."""
+
+    chain: str
+
+
+@functools.lru_cache(maxsize=8)  # This is called every second.
+def _cluster_of(certificate: str) -> str | None:
+    return cluster_of(load_certificates(certificate.encode())[0])
+
+
+class CertificateManager:
+    """The background task that maintains the certificates of a peer with TLS."""
+
+    def __init__(self, identity: PeerIdentity, peer: PeerContext) -> None:
+        self._identity = identity
+        self._peer = peer
+        self._wake = asyncio.Event()
+        self._awaiting_certificate = False
+        self._received_chain = ""
+        self._last_problem: str | None = None
+        self._stale_keys_removed = False
+        identity.contexts.revoked = lambda directory: directory in peer.state.access.revoked
+        peer.bus.register(CaKeyRequest, self._on_key_request)
+        peer.bus.register(CaKeyResponse, self._on_key)
+        peer.bus.register(CertificateRequest, self._on_certificate_request)
+        peer.bus.register(CertificateResponse, self._on_certificate)
+        peer.log.on_applied(self._wake.set)
+
+    async def run(self) -> None:
+        """Check the certificates after applied commands and at least once per second, until cancelled."""
+        while True:
+            self._wake.clear()
+            try:
+                await self._reconcile()
+            except Exception as error:  # noqa: BLE001 - certificates last for days, so the peer can keep running
+                self._log_problem(str(error) or type(error).__name__, None if _is_expected(error) else error)
+            else:
+                self._log_problem(None)
+            next_check_at = self._peer.clock.boot() + _MIN_CHECK_INTERVAL_SECONDS
+            await wait_for_event(self._wake, POLL_INTERVAL_SECONDS)
+            await asyncio.sleep(max(0.0, next_check_at - self._peer.clock.boot()))
+
+    def _log_problem(self, problem: str | None, unexpected: BaseException | None = None) -> None:
+        """Log a problem unless it is the same as the last one. An `unexpected` error is logged with its traceback."""
+        if problem and problem != self._last_problem:
+            LOGGER.warning("a problem with this peer's certificates: %s", problem, exc_info=unexpected)
+        self._last_problem = problem
+
+    async def _reconcile(self) -> None:
+        if self._identity.uses_external_ca:
+            await asyncio.to_thread(self._identity.reload_if_changed)
+            return
+        if not self._peer.log.status().ready:
+            # The replicated state is still older than the files, so it must not overwrite them.
+            if self._identity.renewal_due():
+                await self._renew(self._identity.fingerprint)
+            return
+        access = self._peer.state.access
+        if not self._state_has_cluster_ca():
+            await self._publish_first_ca()
+            return
+        trusted = {fingerprint: authority.certificate for fingerprint, authority in access.authorities.items()}
+        if not self._identity.trusts_exactly(trusted) and await asyncio.to_thread(self._identity.set_trusted, trusted):
+            LOGGER.info("trusts the CAs %s", ", ".join(fingerprint[:16] for fingerprint in trusted))
+        if not self._stale_keys_removed:  # An earlier start may have left the key of a CA that was never trusted.
+            self._identity.folder.prune_authority_keys(self._identity.folder.authorities())
+            self._stale_keys_removed = True
+        missing_keys = self._fetch_keys(list(trusted))
+        if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
+            await self._renew(access.signer)
+        await self._report(missing_keys)
+        if self._peer.log.status().leader_ready and len(trusted) > 1:
+            await self._advance_rotation()
+
+    # ---- The first CA
+
+    def _state_has_cluster_ca(self) -> bool:
+        """Return whether the replicated state contains a CA of this cluster."""
+        authorities = self._peer.state.access.authorities
+        return any(_cluster_of(authority.certificate) == self._identity.cluster for authority in authorities.values())
+
+    async def _publish_first_ca(self) -> None:
+        """Propose the CA that this peer created, once it leads."""
+        authority = self._identity.signer()
+        if authority is not None and self._peer.log.status().leader_ready:
+            certificate = certificate_to_pem(authority.certificate).decode()
+            await self._propose(TrustAuthority(authority.fingerprint, certificate, only=True))
+
+    # ---- CA keys, which only voters receive, and only over Raft connections
+
+    def _fetch_keys(self, trusted: list[str]) -> list[str]:
+        """Request the CA keys that this voter lacks, and return their fingerprints. A non-voter deletes its keys."""
+        if self._identity.name not in self._peer.log.status().quorum.voters:
+            self._identity.folder.prune_authority_keys()
+            return []
+        missing_keys = [fingerprint for fingerprint in trusted if self._identity.signer(fingerprint) is None]
+        for fingerprint in missing_keys:
+            self._broadcast(CaKeyRequest(fingerprint))
+        return missing_keys
+
+    def _broadcast(self, message: PeerMessage) -> None:
+        for name in self._peer.log.status().quorum.reachable:
+            if name != self._identity.name:
+                self._peer.bus.send(name, message)
+
+    def _on_key_request(self, sender: str, request: CaKeyRequest) -> None:
+        if sender not in self._peer.log.status().quorum.voters or self._identity.uses_external_ca:
+            LOGGER.warning("%s requested the CA's key, but is not a voter: refused", sender)
+            return
+        authority = self._identity.signer(request.fingerprint)
+        if authority is not None:
+            self._peer.bus.send(sender, CaKeyResponse(authority.fingerprint, key_to_pem(authority.key).decode()))
+
+    def _on_key(self, sender: str, response: CaKeyResponse) -> None:
+        fingerprint = response.fingerprint
+        trusted_ca = self._peer.state.access.authorities.get(fingerprint)
+        if trusted_ca is None or self._identity.uses_external_ca or self._identity.signer(fingerprint) is not None:
+            return
+        try:
+            certificate = load_certificates(trusted_ca.certificate.encode())[0]
+            authority = CertificateAuthority.load(certificate, response.key.encode(), f"the response of {sender}")
+            self._identity.folder.write_authority(authority)
+        except RaftchaosError as error:
+            LOGGER.warning("cannot use the CA's key from %s: %s", sender, error)
+            return
+        LOGGER.info("received the key of the CA %s from %s", fingerprint[:16], sender)
+        self._wake.set()
+
+    # ---- This peer's certificate
+
+    async def _renew(self, signer: str) -> None:
+        authority = self._identity.signer(signer)
+        if authority is not None:
+            await asyncio.to_thread(self._identity.renew, authority)
+        elif self._received_chain:
+            chain = self._received_chain
+            self._received_chain = ""
+            await asyncio.to_thread(self._identity.install_certificate, chain)
+            LOGGER.info("received a new certificate")
+        else:
+            self._awaiting_certificate = True
+            self._broadcast(CertificateRequest(self._identity.certificate_request(), tuple(self._identity.hosts)))
+
+    def _on_certificate_request(self, sender: str, request: CertificateRequest) -> None:
+        """Sign a member's certificate. Its identity comes from the connection, not from the request."""
+        node = self._peer.state.nodes.get(sender)
+        authority = self._identity.signer(self._peer.state.access.signer)
+        if node is None or authority is None or self._identity.uses_external_ca:
+            return
+        try:
+            chain = self._identity.sign(authority, request.request, sender, node.directory, request.hosts)
+        except RaftchaosError as error:
+            LOGGER.warning("cannot sign a certificate for %s: %s", sender, error)
+            return
+        self._peer.bus.send(sender, CertificateResponse(chain))
+
+    def _on_certificate(self, sender: str, response: CertificateResponse) -> None:
+        """Accept the first valid certificate. Several peers may respond, and some of them late."""
+        if not self._awaiting_certificate:
+            return
+        try:
+            self._identity.verify_chain(response.chain, self._identity.folder.authorities())
+        except RaftchaosError as error:
+            LOGGER.warning("cannot use the certificate from %s: %s", sender, error)
+            return
+        self._awaiting_certificate = False
+        self._received_chain = response.chain
+        self._wake.set()
+
+    async def _report(self, missing_keys: list[str]) -> None:
+        state = self._peer.state
+        name = self._identity.name
+        reported = state.access.identities.get(name)
+        # A CA is reported only once its key is here, so that it signs only when losing its creator cannot lose the key.
+        trusts = sorted(fingerprint for fingerprint in state.access.authorities if fingerprint not in missing_keys)
+        issuer = self._identity.fingerprint
+        is_up_to_date = reported is not None and (list(reported.trusts), reported.issuer) == (trusts, issuer)
+        if self._peer.node is not None and not is_up_to_date:
+            await self._propose(ReportIdentity(name, self._peer.incarnation, trusts, issuer))
+
+    # ---- CA rotation
+
+    async def _advance_rotation(self) -> None:
+        state = self._peer.state
+        access = state.access
+        newest = list(access.authorities)[-1]
+        reports = [access.identities.get(name) for name in state.nodes]
+        if access.signer != newest:
+            trusted_by_all = all(report is not None and newest in report.trusts for report in reports)
+            if trusted_by_all and self._identity.signer(newest) is not None:
+                await self._propose(SignWith(newest))
+        elif all(report is not None and report.issuer == newest for report in reports):
+            for old_fingerprint in [fingerprint for fingerprint in access.authorities if fingerprint != newest]:
+                await self._propose(DropAuthority(old_fingerprint))
+
+    async def _propose(self, command: Command) -> None:
+        outcome = await self._peer.propose(command)
+        if not outcome.result.get("ok"):
+            LOGGER.debug("%s was declined: %s", command.kind, outcome.result.get("error"))
+
+
+def _is_expected(error: Exception) -> bool:
+    return isinstance(error, RaftchaosError | OSError)

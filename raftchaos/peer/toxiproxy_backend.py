@@ -1,0 +1,78 @@
+"""The backend of the toxiproxy-compatible API, which maps its proxy operations to this node's proxies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from raftchaos.agent.proxy_manager import ProxyManager
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.errors import Refused
+from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
+from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+
+
+class PeerToxiproxyBackend:
+    """Gives toxiproxy clients access to proxies, except for changes to those that use TLS or that a task uses."""
+
+    def __init__(self, proxies: ProxyManager, toxics: UnmanagedFaults, *, used_by_task: Callable[[str], bool]) -> None:
+        """Create the backend. `used_by_task` returns whether a task uses a target now or is about to."""
+        self._proxies = proxies
+        self._toxics = toxics
+        self._used_by_task = used_by_task
+
+    def proxies(self) -> Sequence[ProxyRecord]:
+        """Return all proxies, without statistics."""
+        return self._proxies.records_without_stats()
+
+    def proxy(self, name: str) -> ProxyRecord | None:
+        """Return a proxy without statistics, or None if it does not exist."""
+        return self._proxies.record(name)
+
+    def count(self) -> int:
+        """Return the number of proxies."""
+        return len(self._proxies.names())
+
+    async def proxies_with_stats(self) -> Sequence[ProxyRecord]:
+        """Return all proxies with their statistics."""
+        return await self._proxies.records()
+
+    async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
+        """Add a proxy without TLS. If `keep` is false, it is not written to disk yet."""
+        _refuse_tls(ProxyRecord(name, listen, upstream, None))
+        return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).to_record()
+
+    async def persist(self) -> None:
+        """Write all proxies to disk."""
+        await self._proxies.save()
+
+    async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:
+        """Return whether these addresses differ from the proxy's."""
+        return await self._proxies.would_move(name, listen, upstream)
+
+    async def change_addresses(self, name: str, listen: str, upstream: str) -> ProxyRecord:
+        """Change a proxy's addresses, and inject its toxics again."""
+        _refuse_tls(ProxyRecord(name, listen, upstream, None))
+        self._check_changeable(name)
+        try:
+            return (await self._proxies.change(name, listen, upstream)).to_record()
+        finally:
+            await self._toxics.reinject(name)
+
+    async def remove(self, name: str) -> None:
+        """Remove a proxy and its toxics."""
+        self._check_changeable(name)
+        await self._toxics.clear(name)
+        await self._proxies.remove(name)
+
+    def _check_changeable(self, name: str) -> None:
+        if proxy := self._proxies.record(name):
+            _refuse_tls(proxy)
+        if self._used_by_task(PROXY_TARGET_PREFIX + name):
+            raise Refused(f"a task uses the proxy {name}", hint="cancel the task, or wait for its end")
+
+
+def _refuse_tls(proxy: ProxyRecord) -> None:
+    """Raise `Refused` for a proxy with TLS, because redirecting it would expose its clients' credentials."""
+    if proxy.sees_decrypted_traffic:
+        message = f"the proxy {proxy.name} speaks TLS, so this API only has toxics for it"
+        raise Refused(message, hint="`raftchaos proxy` adds and removes such proxies")

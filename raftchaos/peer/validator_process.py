@@ -1,0 +1,127 @@
+"""A fork server for the sandboxed workers that parse and validate documents.
+
+`raftchaos.http_server.reading` starts it as `python -m raftchaos.peer.validator_process`. Even callers with read-only access can
+submit documents, so the workers have no privileges: they can only compute and respond.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import importlib
+import os
+import pkgutil
+import resource
+import signal
+import socket
+import sys
+import traceback
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+from zoneinfo import ZoneInfo, available_timezones
+
+import msgspec
+
+from raftchaos import limits, model, scenarios
+from raftchaos.errors import RaftchaosError, TooLarge
+from raftchaos.faults.plugins import packages
+from raftchaos.http_server.reading import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
+from raftchaos.json_paths import validate_json_path
+from raftchaos.patterns import validate_regex
+from raftchaos.subprocesses import sandbox
+
+_PRELOADED_MODULES: Final = (
+    "raftchaos.core.planning.dry_run",
+    "raftchaos.operator.examining",
+    "cronsim",
+    "difflib",
+    "jinja2.debug",
+    "encodings.unicode_escape",
+    "encodings.utf_8_sig",
+    "encodings.idna",
+    "encodings.punycode",
+)
+"""The modules that workers need in addition to `raftchaos.model`, including lazily imported ones."""
+
+
+def main() -> None:
+    """Fork a worker for each connection that the main process passes in, until the main process exits."""
+    parser = argparse.ArgumentParser(
+        prog="raftchaos.peer.validator_process", description="reads documents for a raftchaos peer"
+    )
+    parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
+    control_socket = socket.socket(fileno=parser.parse_args().socket)
+    if os.sched_getscheduler(0) != os.SCHED_OTHER:  # The main process may have a real-time priority.
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    zones = _preload()
+    sandbox.drop_privileges()
+    gc.freeze()
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Let the kernel reap the workers.
+    while True:
+        message, (*connections,), _, _ = socket.recv_fds(control_socket, 1, 1)
+        if not message:
+            del zones
+            return
+        if os.fork() == 0:
+            control_socket.close()
+            _serve(socket.socket(fileno=connections[0]))
+        os.close(connections[0])
+
+
+def _preload() -> list[ZoneInfo]:
+    """Load everything that a document may need, because workers cannot open files.
+
+    Returns:
+        All time zones. `ZoneInfo` caches them only while they are referenced.
+    """
+    packages.load()
+    for name in (
+        *_PRELOADED_MODULES,
+        *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}.")),
+    ):
+        importlib.import_module(name)
+    scenarios.questions()
+    validate_json_path("$")
+    validate_regex("")
+    return [ZoneInfo(name) for name in available_timezones()]
+
+
+def _serve(connection: socket.socket) -> None:
+    """Enter the sandbox, answer requests until the connection closes, and exit the process."""
+    try:
+        resource.setrlimit(resource.RLIMIT_DATA, (limits.VALIDATION_MEMORY_BYTES, limits.VALIDATION_MEMORY_BYTES))
+        sandbox.seal()
+        with connection, connection.makefile("rb") as stream:
+            while size := stream.read(LENGTH_PREFIX_BYTES):
+                function_name, arguments = msgspec.json.decode(stream.read(int.from_bytes(size)))
+                # On expiry, the signal kills this worker.
+                signal.setitimer(signal.ITIMER_PROF, limits.VALIDATION_CPU_SECONDS)
+                response = _call_and_encode(pkgutil.resolve_name(function_name), arguments)
+                signal.setitimer(signal.ITIMER_PROF, 0)
+                connection.sendall(len(response).to_bytes(LENGTH_PREFIX_BYTES) + response)
+    except ConnectionError:  # The main process is no longer waiting for the response.
+        pass
+    except BaseException:  # noqa: BLE001 - a forked worker must never return into its parent's code
+        sys.excepthook(*sys.exc_info())
+    finally:
+        os._exit(0)
+
+
+def _call_and_encode(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
+    try:
+        # Unlike `pack`, JSON preserves the order of parameters.
+        response = STATUS_OK + msgspec.json.encode(function(*arguments))
+    except RaftchaosError as error:
+        response = STATUS_INVALID + msgspec.json.encode(error.problem())
+    except Exception:  # noqa: BLE001 - this is a bug, and only the main process can log it
+        return STATUS_INTERNAL_ERROR + traceback.format_exc()[-limits.MAX_LOG_LINE_LENGTH :].encode(errors="replace")
+    if len(response) <= limits.MAX_COMMAND_BYTES:
+        return response
+    too_large = TooLarge(
+        f"found a document that expands to {len(response)} bytes, expected at most {limits.MAX_COMMAND_BYTES}"
+    )
+    return STATUS_INVALID + msgspec.json.encode(too_large.problem())
+
+
+if __name__ == "__main__":
+    main()

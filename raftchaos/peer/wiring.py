@@ -1,0 +1,360 @@
+"""Creates all components of a peer, connects them, and starts and stops them in the right order."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+import sys
+from dataclasses import replace
+from typing import Final
+
+import psutil
+
+from raftchaos import limits
+from raftchaos._version import VERSION
+from raftchaos.address import parse_address
+from raftchaos.agent.agent import Agent
+from raftchaos.agent.capability_check import CapabilityChecker
+from raftchaos.agent.context import PeerContext
+from raftchaos.agent.data_directory import DataDirectory
+from raftchaos.agent.explore import SearchCoordinator, TrialRelay
+from raftchaos.agent.halts import LocalHalts
+from raftchaos.agent.leader import Leader
+from raftchaos.agent.lease_renewer import LeaseRenewer
+from raftchaos.agent.membership import MembershipManager
+from raftchaos.agent.pod_replacements import PodReplacementFinder
+from raftchaos.agent.registration import Registration
+from raftchaos.agent.scheduler import Scheduler
+from raftchaos.api.auth import ListenerPolicy
+from raftchaos.api.events import EventFeed
+from raftchaos.api.server import ApiServer
+from raftchaos.clock import Clock
+from raftchaos.config import PeerSettings
+from raftchaos.core.fsm.commands import RegisterNode
+from raftchaos.core.fsm.log_clock import LogClock
+from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.errors import Halted, HostEnvironmentError
+from raftchaos.identity.local import server_socket_path
+from raftchaos.kubernetes import NODE_LABEL
+from raftchaos.peer.api_backend import PeerBackend
+from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
+from raftchaos.peer.drift_check import DriftChecker
+from raftchaos.peer.join_hint import startup_message
+from raftchaos.peer.membership import PeerReplica, advertised_address, wait_for_membership
+from raftchaos.peer.orphan_cleanup import revert_for_lost_nodes
+from raftchaos.peer.probe_manager import Monitoring
+from raftchaos.peer.processes import PeerProcesses
+from raftchaos.peer.readiness import ReadinessMonitor
+from raftchaos.peer.reporting import Reporting
+from raftchaos.peer.security.cert_rotation import CertificateManager
+from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.peer.shutdown import ShutdownMonitor
+from raftchaos.telemetry.counts import PeerCounters
+from raftchaos.telemetry.exposition import MetricsExporter
+
+_CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
+
+LOGGER = logging.getLogger(__name__)
+
+
+class Peer:
+    """The components of a running peer.
+
+    Call `start` and then `run`. For a graceful shutdown, call `stop` while `run` is still running. Always call `close`.
+    """
+
+    def __init__(
+        self,
+        settings: PeerSettings,
+        directory: DataDirectory,
+        replica: PeerReplica,
+        machine: ReplicatedState,
+        clock: Clock,
+        log_clock: LogClock,
+        keys: PeerIdentity | None,
+    ) -> None:
+        assert directory.identity is not None
+        self._keys = keys
+        self._settings = settings
+        self._directory = directory
+        self._identity = directory.identity
+        self.replica = replica
+        self.machine = machine
+        self._clock = clock
+        self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
+        name = settings.name
+        data_dir = settings.data_dir
+        self._address_inputs: tuple[object, int] = ({}, 0)
+        self.counts = PeerCounters()
+        peer = PeerContext(
+            name,
+            self._identity.incarnation,
+            self._identity.directory,
+            log=replica,
+            machine=machine,
+            clock=log_clock,
+            meter=self.counts,
+        )
+        self.data_plane = data_plane = DataPlane(
+            settings,
+            self._identity,
+            clock,
+            self.counts,
+            agent=lambda: self.agent,
+            own_pids=lambda: self.processes.pids(),
+            cluster_addresses=self._cluster_addresses,
+            raise_if_halted=lambda: self._raise_if_halted(),
+            proxies_changed=lambda: self.registration.proxies_changed(),
+        )
+        self.executor = data_plane.executor
+        self.proxies = data_plane.proxies
+        self.monitoring = monitoring = Monitoring(
+            settings,
+            peer,
+            clock,
+            self.counts,
+            data_plane.proxy,
+            reverting=lambda: self.agent.reverting(),
+            on_bucket=lambda bucket: self.registration.proxy_usage.on_bucket(bucket),
+        )
+        self.processes = PeerProcesses(
+            data_plane.proxy,
+            reaper=data_plane.reaper,
+            analyst=monitoring.analyst,
+            probes=monitoring.probes,
+            load=monitoring.load,
+        )
+        self.registration = Registration(
+            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.previous_runs_reported
+        )
+        self.lease_renewer = LeaseRenewer(
+            peer, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()
+        )
+        self.halts = LocalHalts(data_dir, peer)
+        self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
+        self.leader = Leader(peer)
+        self.search_coordinator = SearchCoordinator(peer, acting=lambda: self.leader.acting)
+        self.trial_relay = TrialRelay(peer, data_plane.proxy)
+        self.membership = MembershipManager(peer)
+        self.capability_checker = CapabilityChecker(peer, self.executor)
+        self.readiness = ReadinessMonitor(
+            data_dir,
+            peer,
+            replica=replica,
+            agent=self.agent,
+            registration=self.registration,
+            reaper=data_plane.reaper,
+            proxy=data_plane.proxy,
+            proxies=data_plane.proxies,
+        )
+        self.reporting = Reporting(
+            settings,
+            peer,
+            cluster=replica.config.cluster_id,
+            leader=self.leader,
+            clock=clock,
+            counts=self.counts,
+            run_probe=monitoring.probe_multiplexer.run_once,
+        )
+        self.drift_checker = DriftChecker(self.executor, self.lease_renewer.has_lease)
+        self.feed = EventFeed(machine.events)
+        self._api_backend = PeerBackend(
+            peer=peer,
+            replica=replica,
+            agent=self.agent,
+            halts=self.halts,
+            proxy_manager=self.proxies,
+            membership=self.membership,
+            capability_checker=self.capability_checker,
+            executor=self.executor,
+            feed=self.feed,
+            readiness=self.readiness,
+            children=self.processes,
+            render_metrics=lambda: self.metrics.text(),
+            analyst=monitoring.analyst,
+            analytics_feed=monitoring.analytics_feed,
+            node_health=monitoring.health,
+            audit_file=self.reporting.audit,
+            identity=keys,
+            lease=self.lease_renewer.lease,
+            drift_checker=self.drift_checker,
+            records=monitoring.report_store,
+        )
+        self._certificate_manager = None if keys is None else CertificateManager(keys, peer)
+        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods)
+        self.pod_replacements = PodReplacementFinder(
+            peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
+        )
+        self.metrics = MetricsExporter(self._api_backend, clock, self.counts)
+        self.api = ApiServer(self._api_backend, clock)
+        self._connect_callbacks()
+
+    def _connect_callbacks(self) -> None:
+        """Register the callbacks between components."""
+        data_plane = self.data_plane
+        load = self.monitoring.load
+        for listener in (
+            ProxyLeaseListener(data_plane.proxy),
+            load,
+            data_plane.reaper,
+            self.executor,
+            self.agent,
+            data_plane.toxics,
+        ):
+            self.lease_renewer.add_listener(listener)
+        self.replica.meter = self.counts
+        self.executor.on_trouble = self.agent.wake
+        self.replica.nodes = lambda: self.machine.state.nodes
+        self.replica.on_applied(self._on_applied)
+        self.halts.on_change(data_plane.toxics.wake)
+
+    def _describe(self) -> RegisterNode:
+        settings = self._settings
+        return RegisterNode(
+            name=settings.name,
+            incarnation=self._identity.incarnation,
+            directory=self._identity.directory,
+            raft_address=advertised_address(settings.raft_listen, settings.advertise),
+            api_address=advertised_address(settings.listen, settings.advertise),
+            labels=settings.label,
+            capabilities=list(self.executor.types),
+            proxies=list(self.proxies.names()),
+            version=VERSION,
+            notifiers=[notifier.name for notifier in settings.notifiers],
+            environment=settings.environment,
+        )
+
+    def _cluster_addresses(self) -> tuple[str, ...]:
+        nodes = self.machine.state.nodes.values()
+        return tuple(sorted({address for node in nodes for address in (node.raft_address, node.api_address)}))
+
+    def _on_applied(self) -> None:
+        while self.machine.defects:
+            LOGGER.error("a bug in raftchaos: %s", self.machine.defects.popleft())
+        nodes = self.machine.state.nodes
+        configuration = self.replica.configuration_index
+        if self._address_inputs[0] is nodes and self._address_inputs[1] == configuration:
+            return
+        self._address_inputs = nodes, configuration
+        for name, node in nodes.items():
+            if node.incarnation and name != self._settings.name:
+                self.replica.set_address(name, node.raft_address)
+
+    def _raise_if_halted(self) -> None:
+        if self.halts.halted or self.machine.state.halted:
+            raise Halted("the cluster is halted: no fault is injected until the halt is lifted")
+
+    # ---- Life cycle
+
+    async def start(self) -> None:
+        """Bind the ports and start the proxy process. Raises `HostEnvironmentError` or `DataCorrupt`."""
+        host, port = parse_address(self._settings.listen, what="--listen")
+        await self.replica.start()
+        await self.data_plane.proxy.start()
+        await self.proxies.open(self._settings.proxies)
+        advertise = self._settings.advertise
+        hosts = frozenset(name.lower() for name in (host, advertise, socket.gethostname()) if name)
+        tls = self._keys.contexts.api if self._keys is not None else None
+        access_policy = ListenerPolicy(insecure=tls is None, hosts=hosts, metrics_allow=self._settings.metrics_allow)
+        await self.api.start(host, port, access_policy, tls)
+        try:
+            await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
+        except HostEnvironmentError as error:  # Any local user can cause this error in /tmp, so it is not fatal.
+            LOGGER.warning("there is no socket for the local user, who needs a token: %s; %s", error, error.hint)
+        if (listen := self._settings.toxiproxy_listen) is not None:
+            await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
+
+    async def run(self) -> None:
+        """Run all background tasks until cancelled. An error in any of them propagates and stops the peer."""
+        async with asyncio.TaskGroup() as group:
+            for coroutine in (
+                *self.data_plane.background_tasks(),
+                *self.monitoring.background_tasks(),
+                self.capability_checker.run(),
+                self.halts.run(),
+                self.agent.run(),
+                self.lease_renewer.run(),
+                self.leader.run(),
+                self.search_coordinator.run(),
+                self.trial_relay.run(),
+                self.scheduler.run(),
+                self.pod_replacements.run(),
+                self.membership.run(),
+                self.readiness.run(),
+                self.drift_checker.run(),
+                self.reporting.run(),
+                self._join_and_register(),
+            ):
+                group.create_task(coroutine)
+            if NODE_LABEL in self._settings.label:
+                orphan_cleanup = revert_for_lost_nodes(
+                    self._settings.name, lambda: self.machine.state.nodes, self.lease_renewer.has_lease
+                )
+                group.create_task(orphan_cleanup)
+            if self._certificate_manager is not None:
+                group.create_task(self._certificate_manager.run())
+                group.create_task(self._show_join_hint())
+
+    async def _join_and_register(self) -> None:
+        await wait_for_membership(self._settings, self._directory, self.replica, self._keys)
+        await self.registration.run()
+
+    async def _show_join_hint(self) -> None:
+        """Show how other peers can join, if this peer is the only voter.
+
+        A join token is a secret, so it is printed only to a terminal. A log gets the command that creates one.
+        """
+        if list(self.replica.status().quorum.voters) != [self._settings.name]:
+            return
+        if sys.stdout is None or not sys.stdout.isatty():
+            LOGGER.info("to let others join, run `raftchaos token create --join` on this machine")
+            return
+        text = await startup_message(self._api_backend, self._settings)
+        sys.stdout.write(text)
+        sys.stdout.flush()
+
+    async def stop(self) -> None:
+        """Revert all faults, hand over the leadership, and stop the reaper. `run` must still be running."""
+        await self.data_plane.toxics.stop()
+        await self.agent.stop()
+        if self.replica.status().leader_ready:
+            await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
+        # If a fault could not be reverted, the reaper outlives this process and keeps trying.
+        await self.data_plane.reaper.stop()
+
+    async def close(self, *, with_proxies: bool) -> None:
+        """Close all components in the reverse order of their start.
+
+        Args:
+            with_proxies: Whether to stop the proxy process too. Otherwise it keeps relaying until the next start adopts
+                it.
+        """
+        self.feed.close()
+        steps = {
+            "toxiproxy API": self.data_plane.toxiproxy.stop(),
+            "API": self.api.stop(),
+            "proxy process": self.data_plane.proxy.stop(shutdown=with_proxies),
+            "replica": self.replica.close(),
+        }
+        for component, step in steps.items():
+            try:
+                async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
+                    await step
+            except TimeoutError:
+                LOGGER.warning(
+                    "the %s did not end within %g s; the peer ends without it", component, _CLOSE_TIMEOUT_SECONDS
+                )
+        self.proxies.close()
+        self.reporting.close()
+        self.monitoring.report_store.close()
+
+    @property
+    def started_proxy_process(self) -> bool:
+        """Whether this process started the proxy process, rather than adopting a running one."""
+        pid = self.data_plane.proxy.pid
+        with contextlib.suppress(psutil.Error):
+            return pid is not None and psutil.Process(pid).ppid() == os.getpid()
+        return False
